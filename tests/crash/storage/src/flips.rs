@@ -30,6 +30,10 @@ const SHORT: usize = 4096;
 /// The outcome.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
+    /// All flips, cuts and lost sectors of the sample, including those that this run has skipped.
+    pub cases: usize,
+    /// The cases that this run has tried.
+    pub tried: usize,
     pub files: u64,
     pub bytes: u64,
     pub flips: u64,
@@ -66,6 +70,11 @@ struct Found {
 
 /// Must run on a simulated host.
 pub async fn run(sample: Sample) -> Outcome {
+    run_part(sample, |_| true).await
+}
+
+/// Tries the cases that `is_wanted` selects by their number, in ascending order. Must run on a simulated host.
+pub async fn run_part(sample: Sample, is_wanted: impl Fn(usize) -> bool + Sync) -> Outcome {
     let mut outcome = Outcome::default();
     let images = match leave(sample).await {
         Ok(images) => images,
@@ -83,6 +92,7 @@ pub async fn run(sample: Sample) -> Outcome {
                     expected,
                     last,
                     violations_max: sample.violations_max,
+                    is_wanted: &is_wanted,
                     outcome: &mut outcome,
                 };
                 flipper.run(sample.one_in).await;
@@ -113,6 +123,7 @@ struct Flipper<'a> {
     expected: Found,
     last: LastBatch,
     violations_max: usize,
+    is_wanted: &'a (dyn Fn(usize) -> bool + Sync),
     outcome: &'a mut Outcome,
 }
 
@@ -122,6 +133,9 @@ impl Flipper<'_> {
             self.outcome.files += 1;
             self.outcome.bytes += contents.len() as u64;
             for place in (0..contents.len() * 8).step_by(one_in) {
+                if !self.takes_next_case() {
+                    continue;
+                }
                 let mut changed = contents.to_vec();
                 changed[place / 8] ^= 1 << (place % 8);
                 self.outcome.flips += 1;
@@ -130,6 +144,9 @@ impl Flipper<'_> {
             }
             let step = if contents.len() <= SHORT { 1 } else { SECTOR };
             for length in (0..contents.len()).step_by(step).step_by(one_in.min(7)) {
+                if !self.takes_next_case() {
+                    continue;
+                }
                 self.outcome.cuts += 1;
                 let what = || format!("cut at byte {length}");
                 self.try_start(path, contents[..length].to_vec(), what, false)
@@ -137,7 +154,7 @@ impl Flipper<'_> {
             }
             for sector in (0..contents.len() / SECTOR).step_by(one_in.min(7)) {
                 let (start, end) = (sector * SECTOR, (sector + 1) * SECTOR);
-                if contents[start..end].iter().all(|byte| *byte == 0) {
+                if contents[start..end].iter().all(|byte| *byte == 0) || !self.takes_next_case() {
                     continue;
                 }
                 let mut changed = contents.to_vec();
@@ -151,6 +168,15 @@ impl Flipper<'_> {
         }
     }
 
+    /// Counts a case, and returns whether this run tries it.
+    fn takes_next_case(&mut self) -> bool {
+        let is_taken = self.outcome.violations.len() < self.violations_max
+            && (self.is_wanted)(self.outcome.cases);
+        self.outcome.cases += 1;
+        self.outcome.tried += usize::from(is_taken);
+        is_taken
+    }
+
     async fn try_start(
         &mut self,
         path: &Path,
@@ -158,9 +184,6 @@ impl Flipper<'_> {
         what: impl Fn() -> String,
         may_lose_last: bool,
     ) {
-        if self.outcome.violations.len() >= self.violations_max {
-            return;
-        }
         let mut damaged = self.image.clone();
         damaged.insert(path.to_owned(), Arc::new(changed));
         match find(&damaged) {

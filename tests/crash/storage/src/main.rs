@@ -2,13 +2,13 @@
 //! holds.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
 use quorate_canaries::{Canary, HAS_SITES};
-use quorate_checker::Figure;
+use quorate_checker::{Figure, Progress};
 use quorate_proof::points::{self, Plan};
 use quorate_proof::{flips, host};
 
@@ -53,25 +53,36 @@ enum Command {
         /// Try one bit in so many
         #[arg(long, default_value_t = 1)]
         one_in: usize,
+        /// Start no further case after this many seconds, and skip those that earlier runs with `--seconds` have recorded
+        #[arg(long)]
+        seconds: Option<u64>,
     },
     /// Plant bugs, one at a time, and see that they are noticed
     Canaries {
         /// Their names, as in `AckBeforeSync`; all, if none is given
         names: Vec<String>,
+        /// Start no further mutation after this many seconds, and skip those that earlier runs with `--seconds` have recorded
+        #[arg(long)]
+        seconds: Option<u64>,
     },
 }
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let began = Instant::now();
+    let record = cli.record.as_deref();
     let proven = match cli.command {
         Command::CrashPoints {
             operations,
             states,
             fault_operations,
         } => crash_points(cli.seed, operations, states, fault_operations),
-        Command::BitFlips { operations, one_in } => bit_flips(cli.seed, operations, one_in),
-        Command::Canaries { names } => canaries(cli.seed, &names),
+        Command::BitFlips {
+            operations,
+            one_in,
+            seconds,
+        } => bit_flips(cli.seed, operations, one_in, seconds, record),
+        Command::Canaries { names, seconds } => canaries(cli.seed, &names, seconds, record),
     };
     let (mut figure, violations) = match proven {
         Ok(proven) => proven,
@@ -80,7 +91,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    figure.seconds = began.elapsed().as_secs_f64();
+    figure.seconds += began.elapsed().as_secs_f64();
     for violation in &violations {
         complain(violation);
     }
@@ -148,18 +159,29 @@ fn crash_points(
     Ok((figure, outcome.violations))
 }
 
-fn bit_flips(seed: u64, operations: u64, one_in: usize) -> Result<Proven, String> {
+fn bit_flips(
+    seed: u64,
+    operations: u64,
+    one_in: usize,
+    seconds: Option<u64>,
+    record: Option<&Path>,
+) -> Result<Proven, String> {
     let sample = flips::Sample {
         seed,
         operations,
         one_in: one_in.max(1),
         violations_max: VIOLATIONS_MAX,
     };
-    let outcome = host::run(seed, flips::run(sample))?;
+    let command = format!(
+        "quorate-proof bit-flips --seed {seed} --operations {operations} --one-in {one_in}"
+    );
+    let progress =
+        Progress::resume(&command, seconds, record).map_err(|error| error.to_string())?;
+    let limits = progress.clone();
+    let is_wanted = move |case| case >= limits.units_done() && limits.has_time();
+    let outcome = host::run(seed, flips::run_part(sample, is_wanted))?;
     let figure = Figure {
-        command: format!(
-            "quorate-proof bit-flips --seed {seed} --operations {operations} --one-in {one_in}"
-        ),
+        command,
         seeds: seed.to_string(),
         violations: outcome.violations.len() as u64,
         note: format!(
@@ -175,10 +197,16 @@ fn bit_flips(seed: u64, operations: u64, one_in: usize) -> Result<Proven, String
         ),
         ..Figure::new("storage-bit-flips", number(outcome.flips), "flipped bits")
     };
+    let figure = progress.total(figure, outcome.tried, outcome.cases);
     Ok((figure, outcome.violations))
 }
 
-fn canaries(seed: u64, names: &[String]) -> Result<Proven, String> {
+fn canaries(
+    seed: u64,
+    names: &[String],
+    seconds: Option<u64>,
+    record: Option<&Path>,
+) -> Result<Proven, String> {
     if !HAS_SITES {
         return Err(
             "no mistake can be planted in this build: `just proof canaries` makes one".to_owned(),
@@ -190,14 +218,18 @@ fn canaries(seed: u64, names: &[String]) -> Result<Proven, String> {
         let all = all.map(|(name, _)| name).join(", ");
         return Err(format!("there is no {unknown}; there are {all}"));
     }
+    let command = format!("quorate-proof canaries --seed {seed} {}", names.join(" "));
+    let command = command.trim_end().to_owned();
+    let progress =
+        Progress::resume(&command, seconds, record).map_err(|error| error.to_string())?;
+    let mut chosen = all.to_vec();
+    chosen.retain(|(name, _)| names.is_empty() || names.contains(name));
     let mut missed = Vec::new();
     let mut took = Vec::new();
-    for (name, canary) in all {
-        if !names.is_empty() && !names.contains(&name) {
-            continue;
-        }
+    let remaining = chosen.iter().skip(progress.units_done());
+    for (name, canary) in remaining.take_while(|_| progress.has_time()) {
         let began = Instant::now();
-        let noticed = quorate_proof::canaries::notice(canary, seed);
+        let noticed = quorate_proof::canaries::notice(*canary, seed);
         let seconds = began.elapsed().as_secs_f64();
         took.push(seconds);
         if let Some((proof, what)) = noticed {
@@ -209,7 +241,7 @@ fn canaries(seed: u64, names: &[String]) -> Result<Proven, String> {
     }
     let (planted, slowest) = (took.len(), took.into_iter().fold(0.0, f64::max));
     let figure = Figure {
-        command: format!("quorate-proof canaries --seed {seed}"),
+        command,
         seeds: seed.to_string(),
         violations: missed.len() as u64,
         note: format!("of {planted} planted in the storage; the slowest took {slowest:.0} s"),
@@ -219,7 +251,7 @@ fn canaries(seed: u64, names: &[String]) -> Result<Proven, String> {
             "planted bugs caught",
         )
     };
-    Ok((figure, missed))
+    Ok((progress.total(figure, planted, chosen.len()), missed))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]

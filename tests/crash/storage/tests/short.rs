@@ -61,6 +61,27 @@ fn a_sync_that_fails_in_the_background_is_reported_to_the_fatal_hook() {
 }
 
 #[test]
+fn bit_flips_in_two_parts_add_up_to_one_run() {
+    let sample = Sample {
+        seed: 3,
+        operations: 20,
+        one_in: 401,
+        violations_max: 20,
+    };
+    let part = |cases: std::ops::Range<usize>| {
+        let part = flips::run_part(sample, move |case| cases.contains(&case));
+        let it = host::run(sample.seed, part).expect("it runs");
+        [it.tried as u64, it.flips, it.cuts, it.refused, it.harmless]
+    };
+    let (first, second) = (part(0..25), part(25..60));
+    assert_eq!((first[0], second[0]), (25, 35));
+    assert_eq!(
+        part(0..60),
+        std::array::from_fn(|index| first[index] + second[index])
+    );
+}
+
+#[test]
 fn a_flipped_bit_is_named_or_does_no_harm() {
     let sample = Sample {
         seed: 3,

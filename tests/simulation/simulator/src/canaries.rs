@@ -6,7 +6,6 @@
 //! notices is a hole in the checks, and fails the command.
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::panic;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,7 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_canaries::{Canary, HAS_SITES, plant};
-use quorate_checker::{Figure, Promise};
+use quorate_checker::{Figure, Progress, Promise};
 use quorate_sim::gray;
 use quorate_sim::operators::Beginning::{
     Bootstrap, EtcdBootstrap, FromZooKeeperAgain, One, Three, ThreeAlone,
@@ -25,8 +24,7 @@ use quorate_sim::operators::Beginning::{
 use quorate_sim::operators::{self, Act, Beginning, Kin};
 use quorate_sim::plan::{FaultClass, Plan, SERVICES};
 use quorate_sim::run::run_plan;
-
-use crate::sweep::{exit_code, record};
+use quorate_sim::sweep::{exit_code, record};
 
 /// One run of a seed takes seconds. One that takes longer than this spins at one moment of its virtual
 /// time.
@@ -45,6 +43,9 @@ pub(crate) struct Arguments {
     /// How many at a time.
     #[arg(long, default_value_t = 2)]
     threads: usize,
+    /// Start no further mutation after this many seconds, and skip those that earlier runs with `--seconds` have recorded.
+    #[arg(long)]
+    seconds: Option<u64>,
     /// Append the figure there, as a JSON line.
     #[arg(long)]
     record: Option<PathBuf>,
@@ -322,76 +323,104 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         eprintln!("no mistake can be planted in this build: `just sim canaries` makes one");
         return ExitCode::FAILURE;
     }
-    let chosen: Vec<(Canary, Weather)> = PLANTED
-        .iter()
-        .filter(|(canary, _)| {
-            arguments.names.is_empty() || arguments.names.contains(&format!("{canary:?}"))
-        })
-        .copied()
-        .collect();
+    let mut chosen = Vec::new();
+    for (canary, _) in PLANTED {
+        let is_named =
+            arguments.names.is_empty() || arguments.names.contains(&format!("{canary:?}"));
+        if is_named && !chosen.contains(canary) {
+            chosen.push(*canary);
+        }
+    }
     if chosen.is_empty() || chosen.len() < arguments.names.len() {
         let all: Vec<String> = PLANTED.iter().map(|(it, _)| format!("{it:?}")).collect();
         eprintln!("unknown names; there are {}", all.join(", "));
         return ExitCode::FAILURE;
     }
+    let command = format!("quorate-sim canaries {}", arguments.names.join(" "));
+    let (command, file) = (command.trim_end(), arguments.record.as_deref());
+    let progress = match Progress::resume(command, arguments.seconds, file) {
+        Ok(progress) => progress,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::FAILURE;
+        }
+    };
     // What a mistake makes of the servers is not of interest, only that it is noticed.
     panic::set_hook(Box::new(|_| {}));
     let begun = Instant::now();
-    let next = AtomicUsize::new(0);
-    let masked = AtomicUsize::new(0);
-    // The name of each detected mutation, and the seconds that it took.
-    let caught = Mutex::new(Vec::new());
+    let next = AtomicUsize::new(progress.units_done());
+    // The outcome of each mutation, and the seconds that it took.
+    let tried = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for _ in 0..arguments.threads.max(1) {
             scope.spawn(|| {
-                while let Some((canary, weather)) = chosen.get(next.fetch_add(1, Relaxed)) {
+                while progress.has_time()
+                    && let Some(canary) = chosen.get(next.fetch_add(1, Relaxed))
+                {
                     let begun = Instant::now();
-                    let found = look_for(*canary, *weather);
-                    let seconds = begun.elapsed().as_secs_f64();
-                    let Some((seed, what)) = found else {
-                        match masking_guard(*canary) {
-                            Some(guard) => {
-                                masked.fetch_add(1, Relaxed);
-                                println!("{canary:?}: masked: {guard}");
-                            }
-                            None => println!("{canary:?}: MISSED in {seconds:.0} s"),
-                        }
-                        continue;
-                    };
-                    println!("{canary:?}: caught after {seconds:.0} s, by seed {seed}: {what}");
-                    let mut caught = caught.lock().unwrap_or_else(PoisonError::into_inner);
-                    caught.push((format!("{canary:?}"), seconds));
+                    let outcome = try_mutation(*canary);
+                    let mut tried = tried.lock().unwrap_or_else(PoisonError::into_inner);
+                    tried.push((outcome, begun.elapsed().as_secs_f64()));
                 }
             });
         }
     });
-    let caught = caught.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let slowest = caught
+    let tried = tried.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let slowest = tried
         .iter()
         .map(|(_, seconds)| *seconds)
         .fold(0.0, f64::max);
-    // A mutation can have several searches, all of which must succeed. It counts once.
-    let planted: BTreeSet<String> = chosen.iter().map(|(it, _)| format!("{it:?}")).collect();
-    let detected: BTreeSet<&String> = caught.iter().map(|(name, _)| name).collect();
-    let masked = masked.into_inner();
+    let count = |outcome| tried.iter().filter(|(it, _)| *it == outcome).count();
+    let [caught, masked, missed] = [Outcome::Caught, Outcome::Masked, Outcome::Missed].map(count);
+    let planted = tried.len();
     println!(
-        "canaries: {} planted, {} caught, {masked} masked, slowest {slowest:.0} s",
-        planted.len(),
-        detected.len()
+        "canaries: {planted} planted, {caught} caught, {masked} masked, slowest {slowest:.0} s"
     );
-    let missed = chosen.len() - caught.len() - masked;
     #[expect(clippy::cast_precision_loss, reason = "there are a few dozens")]
     let figure = Figure {
-        command: "quorate-sim canaries".to_owned(),
+        command: command.to_owned(),
         violations: missed as u64,
         seconds: begun.elapsed().as_secs_f64(),
-        note: format!(
-            "of {} planted, {masked} masked; the slowest took {slowest:.0} s",
-            planted.len()
-        ),
-        ..Figure::new("canaries", detected.len() as f64, "planted mistakes caught")
+        note: format!("of {planted} planted, {masked} masked; the slowest took {slowest:.0} s"),
+        ..Figure::new("canaries", caught as f64, "planted mistakes caught")
     };
-    exit_code(record([figure], arguments.record.as_deref()) && missed == 0)
+    let figure = progress.total(figure, planted, chosen.len());
+    if arguments.seconds.is_some() {
+        println!("{figure}");
+    }
+    exit_code(record([figure], file) && missed == 0)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Caught,
+    Masked,
+    Missed,
+}
+
+/// Runs each search for a mutation, all of which must succeed.
+#[expect(clippy::print_stdout, reason = "the command's result")]
+fn try_mutation(canary: Canary) -> Outcome {
+    let mut outcome = Outcome::Caught;
+    for (_, weather) in PLANTED.iter().filter(|(it, _)| *it == canary) {
+        let begun = Instant::now();
+        let found = look_for(canary, *weather);
+        let seconds = begun.elapsed().as_secs_f64();
+        match (found, masking_guard(canary)) {
+            (Some((seed, what)), _) => {
+                println!("{canary:?}: caught after {seconds:.0} s, by seed {seed}: {what}");
+            }
+            (None, Some(guard)) => {
+                println!("{canary:?}: masked: {guard}");
+                outcome = Outcome::Masked;
+            }
+            (None, None) => {
+                println!("{canary:?}: MISSED in {seconds:.0} s");
+                outcome = Outcome::Missed;
+            }
+        }
+    }
+    outcome
 }
 
 /// Runs seeds until one shows the mistake, and how.

@@ -36,6 +36,8 @@ pub struct Ensemble {
     /// Further configuration keys, for servers that start from now on.
     pub keys: Vec<(&'static str, String)>,
     has_names: bool,
+    /// The first error with which a server has exited, even if it was restarted since.
+    pub first_failure: Option<String>,
 }
 
 /// The parts of one server that are there while it is down, too.
@@ -70,6 +72,7 @@ impl Ensemble {
             seeds,
             keys: Vec::new(),
             has_names: false,
+            first_failure: None,
         }
     }
 
@@ -139,6 +142,10 @@ impl Ensemble {
             self.place(id).is_frozen = false;
             self.network.take_down(node(id), loud);
             self.witnesses.on_end(id);
+            if let Some(Err(exit)) = running.exited() {
+                self.first_failure
+                    .get_or_insert_with(|| format!("server {id} has exited: {}", exit.why));
+            }
             running.kill();
         }
     }

@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 
 use quorate_sim::gray::{self, Plan};
-
-use crate::sweep::Sweep;
+use quorate_sim::sweep::Sweep;
 
 #[expect(clippy::print_stdout, reason = "the command's result")]
 pub(crate) fn run(arguments: &Sweep) -> ExitCode {
@@ -13,14 +12,17 @@ pub(crate) fn run(arguments: &Sweep) -> ExitCode {
         *writes += verdict.seen;
     });
     println!(
-        "gray: {} seeds ({}), {:.1} hours, {} writes acknowledged; {} seeds with {} violations; {:.0} s",
+        "gray: {} seeds ({}), {:.1} hours, {} writes acknowledged; {} seeds with {} violations, {} open; {:.0} s",
         swept.seeds,
         swept.range,
         swept.simulated.as_secs_f64() / 3600.0,
         swept.sum,
         swept.failed,
         swept.violations,
+        swept.open,
         swept.seconds,
     );
-    arguments.finish(&swept, "gray", &[], swept.sum > 0)
+    #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
+    let figures = [("gray", swept.seeds as f64, "seeds")];
+    arguments.finish(&swept, "gray", &figures, swept.sum > 0)
 }

@@ -18,6 +18,7 @@ pub mod plan;
 pub mod program;
 pub mod recipes;
 pub mod run;
+pub mod sweep;
 pub mod trace;
 pub mod verdict;
 pub mod witness;

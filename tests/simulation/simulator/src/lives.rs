@@ -6,9 +6,8 @@ use std::process::ExitCode;
 
 use quorate_sim::etcd::Counts;
 use quorate_sim::operators::{self, Act, Beginning, Kin, Met, Moment, Plan, Seen};
+use quorate_sim::sweep::{Sweep, exit_code};
 use quorate_sim::verdict::Verdict;
-
-use crate::sweep::{Sweep, exit_code};
 
 /// Lives from which on every kind of act has to have come up.
 const SEEDS_FOR_ALL: u64 = 500;

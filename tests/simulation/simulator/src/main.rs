@@ -6,11 +6,11 @@ mod gray_runs;
 mod lives;
 mod replay;
 mod seeds;
-mod sweep;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use quorate_sim::sweep;
 use tracing_subscriber::EnvFilter;
 
 /// The servers' own allocator, which is faster than the system's.

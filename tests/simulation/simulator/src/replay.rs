@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 
 use quorate_sim::run;
-
-use crate::sweep::exit_code;
+use quorate_sim::sweep::exit_code;
 
 /// Which seed, and what of it to show. `RUST_LOG=nemesis=info` shows what was done to the ensemble, and
 /// `RUST_LOG=quorate_server=info` what the servers say.

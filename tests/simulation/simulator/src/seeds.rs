@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::BufWriter;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use quorate_checker::{Tally, Thresholds};
@@ -12,13 +11,9 @@ use quorate_sim::etcd::Counts;
 use quorate_sim::plan::FaultClass;
 use quorate_sim::recipes::{GRANTED_MEANWHILE, LOCK_LOST, OUTRANKED, WORK_STALLED};
 use quorate_sim::run::{self, Seen};
+use quorate_sim::sweep::Sweep;
 use quorate_sim::verdict::Verdict;
 
-use crate::sweep::Sweep;
-
-/// One run of a seed takes seconds. One that takes longer than this spins at one moment of its virtual
-/// time: somebody asks again and again without a pause.
-const STUCK: Duration = Duration::from_secs(300);
 /// Where histories of seeds that failed are kept.
 const KEPT: &str = "target/sim";
 /// Runs from which on there have to be some with services, that were granted locks and have lost some.
@@ -37,7 +32,8 @@ struct Sum {
 
 #[expect(clippy::print_stdout, reason = "what was asked for")]
 pub(crate) fn run(arguments: &Sweep) -> ExitCode {
-    let swept = arguments.sweep("run", watched, |sum: &mut Sum, verdict| {
+    let play = |seed| run::run(seed, false);
+    let swept = arguments.sweep("run", play, |sum: &mut Sum, verdict| {
         if !verdict.violations.is_empty() {
             keep(verdict);
         }
@@ -47,7 +43,10 @@ pub(crate) fn run(arguments: &Sweep) -> ExitCode {
         sum.etcd += verdict.seen.etcd;
     });
     let (sum, tally) = (&swept.sum, &swept.sum.tally);
-    let shortfalls = thresholds(swept.seeds).shortfalls(tally);
+    let shortfalls = match arguments.requires_coverage(swept.seeds) {
+        true => thresholds(swept.seeds).shortfalls(tally),
+        false => Vec::new(),
+    };
     for shortfall in &shortfalls {
         println!("too little to prove anything: {shortfall}");
     }
@@ -89,22 +88,6 @@ pub(crate) fn run(arguments: &Sweep) -> ExitCode {
     ];
     let is_enough = shortfalls.is_empty() && (swept.seeds < SEEDS_FOR_LOCKS || sum.etcd.has_all());
     arguments.finish(&swept, "run", &figures, is_enough)
-}
-
-/// Runs a seed, and ends the process with its number if that does not end.
-fn watched(seed: u64) -> Verdict<Seen> {
-    let (running, done) = sync_channel::<()>(0);
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            if let Err(RecvTimeoutError::Timeout) = done.recv_timeout(STUCK) {
-                eprintln!("seed {seed} does not end: somebody asks without a pause");
-                std::process::exit(3);
-            }
-        });
-        let verdict = run::run(seed, false);
-        drop(running);
-        verdict
-    })
 }
 
 fn keep(verdict: &Verdict<Seen>) {

@@ -1,38 +1,38 @@
 //! Many seeds on several threads, and where their figures go.
 
+use std::fs::OpenOptions;
 use std::hash::{BuildHasher as _, RandomState};
+use std::io::Write as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_checker::Figure;
-use quorate_sim::verdict::Verdict;
+
+use crate::verdict::{Grade, Verdict};
 
 /// Of what was broken in one run, so many lines of that length are shown.
 const SHOWN: usize = 8;
 const SHOWN_CHARS: usize = 600;
 
-/// The seeds that have ever failed.
-const FAILED_SEEDS: &str = include_str!("../failed-seeds.txt");
-
-/// The seeds that have ever failed under `command`.
-fn failed_seeds(command: &str) -> Vec<u64> {
-    let lines = FAILED_SEEDS.lines().filter_map(|line| line.split_once(' '));
-    lines
-        .filter(|(name, _)| *name == command)
-        .map(|(_, seed)| seed.parse().expect("a test checks the file"))
-        .collect()
-}
+/// A run takes seconds. One that takes longer than this is in a busy loop, so its virtual time does not advance.
+const STUCK: Duration = Duration::from_secs(300);
+/// The exit code if all seeds that failed are [`Grade::Open`].
+const EXIT_OPEN: u8 = 3;
+/// Fewer fresh seeds than this can miss the coverage thresholds by chance.
+const FRESH_SEEDS_FOR_COVERAGE: u64 = 16;
 
 /// Which seeds.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Sweep {
+pub struct Sweep {
     /// The first and the last seed, as in 1..1000.
     #[arg(long, default_value = "1..20", value_parser = parse_range)]
     seeds: (u64, u64),
-    /// Run the seeds that have ever failed, then consecutive seeds from a random one until `--seconds` have passed.
+    /// Run consecutive seeds from a random one until `--seconds` have passed.
     #[arg(long, conflicts_with = "seeds", requires = "seconds")]
     fresh: bool,
     /// How many at a time.
@@ -47,6 +47,10 @@ pub(crate) struct Sweep {
     /// Append the figures there, as JSON lines.
     #[arg(long)]
     record: Option<PathBuf>,
+    /// Append each failing seed to FILE as `COMMAND SEED`, or as `COMMAND SEED open` if it only missed time bounds and
+    /// recovered with nothing lost. The exit code is 3 if all failing seeds are open, and 1 for any other failure.
+    #[arg(long, value_name = "FILE")]
+    failed_seeds: Option<PathBuf>,
 }
 
 fn parse_range(text: &str) -> Result<(u64, u64), String> {
@@ -63,23 +67,25 @@ fn parse_range(text: &str) -> Result<(u64, u64), String> {
 
 /// All runs together.
 #[derive(Default)]
-pub(crate) struct Swept<S> {
-    pub(crate) sum: S,
-    pub(crate) seeds: u64,
-    pub(crate) twice: u64,
-    pub(crate) simulated: Duration,
+pub struct Swept<S> {
+    pub sum: S,
+    pub seeds: u64,
+    pub twice: u64,
+    pub simulated: Duration,
     /// Seeds that broke something.
-    pub(crate) failed: u64,
-    pub(crate) violations: u64,
-    pub(crate) range: String,
-    /// False if the time ran out before the first seed of the range.
-    has_searched: bool,
-    pub(crate) seconds: f64,
+    pub failed: u64,
+    pub violations: u64,
+    /// Seeds that only missed time bounds. They count neither as failed nor as violations.
+    pub open: u64,
+    pub range: String,
+    /// A failing seed could not be written to `--failed-seeds`.
+    has_unlisted: bool,
+    pub seconds: f64,
 }
 
 impl Sweep {
     /// Plays each seed once, in order, some of them twice, and adds them up.
-    pub(crate) fn sweep<T, S: Default + Send>(
+    pub fn sweep<T, S: Default + Send>(
         &self,
         command: &str,
         play: impl Fn(u64) -> Verdict<T> + Sync,
@@ -87,20 +93,10 @@ impl Sweep {
     ) -> Swept<S> {
         let begun = Instant::now();
         let (mut first, mut last) = self.seeds;
-        let mut failed_before = Vec::new();
         if self.fresh {
             (first, last) = (RandomState::new().hash_one(()) >> 24, u64::MAX);
-            failed_before = failed_seeds(command);
-            eprintln!("seeds that failed before: {failed_before:?}; then fresh seeds from {first}");
+            eprintln!("fresh seeds from {first}");
         }
-        let failed_count = failed_before.len() as u64;
-        let failed_before = Mutex::new(failed_before);
-        let next_failed = || {
-            failed_before
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .pop()
-        };
         let next = AtomicU64::new(first);
         let is_late = || {
             self.seconds
@@ -108,34 +104,44 @@ impl Sweep {
         };
         let swept = Mutex::new(Swept::default());
         let play_one = |seed: u64| {
-            let mut verdict = play(seed);
             let is_twice = self.twice > 0 && seed.is_multiple_of(self.twice);
-            if is_twice && play(seed).hash != verdict.hash {
-                let what = "two runs of the seed differ".to_owned();
-                verdict.violations.push(what);
-            }
-            for what in verdict.violations.iter().take(SHOWN) {
+            let verdict = catch_unwind(AssertUnwindSafe(|| {
+                let play = || self.watched(command, seed, &play);
+                let mut verdict = play();
+                if is_twice && play().hash != verdict.hash {
+                    let what = "two runs of the seed differ".to_owned();
+                    verdict.violations.push(what);
+                }
+                verdict
+            }));
+            let mut swept = swept.lock().unwrap_or_else(PoisonError::into_inner);
+            let (grade, violations) = match verdict {
+                Ok(verdict) => {
+                    add(&mut swept.sum, &verdict);
+                    swept.simulated += verdict.simulated;
+                    (verdict.grade(), verdict.violations)
+                }
+                Err(_) => (Grade::Blocking, vec!["the run panicked".to_owned()]),
+            };
+            for what in violations.iter().take(SHOWN) {
                 let what: String = what.chars().take(SHOWN_CHARS).collect();
                 eprintln!("seed {seed}: {what}");
             }
-            let violations = verdict.violations.len() as u64;
-            if violations > 0 {
-                eprintln!("add `{command} {seed}` to tests/simulation/simulator/failed-seeds.txt");
-            }
-            let mut swept = swept.lock().unwrap_or_else(PoisonError::into_inner);
-            add(&mut swept.sum, &verdict);
-            swept.simulated += verdict.simulated;
             swept.seeds += 1;
             swept.twice += u64::from(is_twice);
-            swept.failed += u64::from(violations > 0);
-            swept.violations += violations;
+            match grade {
+                Grade::Passed => return,
+                Grade::Open => swept.open += 1,
+                Grade::Blocking => {
+                    swept.failed += 1;
+                    swept.violations += violations.len() as u64;
+                }
+            }
+            swept.has_unlisted |= !self.list_failure(command, seed, grade);
         };
         std::thread::scope(|scope| {
             for _ in 0..self.threads.max(1) {
                 scope.spawn(|| {
-                    while let Some(seed) = next_failed() {
-                        play_one(seed);
-                    }
                     while !is_late() {
                         match next.fetch_add(1, Relaxed) {
                             seed if seed <= last => play_one(seed),
@@ -146,16 +152,51 @@ impl Sweep {
             }
         });
         let mut swept = swept.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let in_range = swept.seeds - failed_count;
-        swept.range = format!("{first}..{}", first + in_range.max(1) - 1);
-        swept.has_searched = in_range > 0;
+        swept.range = format!("{first}..{}", first + swept.seeds.max(1) - 1);
         swept.seconds = begun.elapsed().as_secs_f64();
         swept
     }
 
+    /// Plays a seed. If that does not end, lists the seed and exits the process, because a thread cannot be stopped.
+    fn watched<T>(&self, command: &str, seed: u64, play: impl Fn(u64) -> T) -> T {
+        std::thread::scope(|scope| {
+            let (_running, done) = sync_channel::<()>(0);
+            scope.spawn(move || {
+                if let Err(RecvTimeoutError::Timeout) = done.recv_timeout(STUCK) {
+                    eprintln!("seed {seed}: still running after {STUCK:?}; look for a busy loop");
+                    self.list_failure(command, seed, Grade::Blocking);
+                    std::process::exit(1);
+                }
+            });
+            play(seed)
+        })
+    }
+
+    /// Prints a failing seed and appends it to `--failed-seeds`. Returns false if that file cannot be written.
+    fn list_failure(&self, command: &str, seed: u64, grade: Grade) -> bool {
+        let mark = if grade == Grade::Open { " open" } else { "" };
+        let line = format!("{command} {seed}{mark}\n");
+        eprintln!("add `{}` to tests/failed-seeds.txt", line.trim_end());
+        self.failed_seeds.as_ref().is_none_or(|path| {
+            let file = OpenOptions::new().create(true).append(true).open(path);
+            file.and_then(|mut file| file.write_all(line.as_bytes()))
+                .inspect_err(|error| eprintln!("cannot write {}: {error}", path.display()))
+                .is_ok()
+        })
+    }
+
+    /// Whether a sweep that has run this many seeds must reach the coverage thresholds, which are averages. The replay of a
+    /// single seed need not.
+    pub fn requires_coverage(&self, seeds: u64) -> bool {
+        match self.fresh {
+            true => seeds >= FRESH_SEEDS_FOR_COVERAGE,
+            false => self.seeds.0 < self.seeds.1,
+        }
+    }
+
     /// Records figures: what was counted, how much of it there was, and in which unit. The exit code says
     /// whether all went well and proves something.
-    pub(crate) fn finish<S>(
+    pub fn finish<S>(
         &self,
         swept: &Swept<S>,
         command: &str,
@@ -169,15 +210,18 @@ impl Sweep {
             seconds: swept.seconds,
             ..Figure::new(name, *count, unit)
         });
-        let is_recorded = record(figures, self.record.as_deref());
-        if !swept.has_searched {
-            eprintln!("the time ran out before the first new seed: raise --seconds");
+        let is_recorded = record(figures, self.record.as_deref()) && !swept.has_unlisted;
+        if swept.seeds == 0 {
+            eprintln!("the time ran out before the first seed: raise --seconds");
         }
-        exit_code(is_recorded && swept.violations == 0 && is_enough && swept.has_searched)
+        match is_recorded && swept.failed == 0 && is_enough && swept.seeds > 0 {
+            true if swept.open > 0 => ExitCode::from(EXIT_OPEN),
+            is_well => exit_code(is_well),
+        }
     }
 }
 
-pub(crate) fn exit_code(is_well: bool) -> ExitCode {
+pub fn exit_code(is_well: bool) -> ExitCode {
     match is_well {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
@@ -185,7 +229,7 @@ pub(crate) fn exit_code(is_well: bool) -> ExitCode {
 }
 
 /// Appends figures to a file, if there is to be one. Says so and returns `false` if that fails.
-pub(crate) fn record(figures: impl IntoIterator<Item = Figure>, file: Option<&Path>) -> bool {
+pub fn record(figures: impl IntoIterator<Item = Figure>, file: Option<&Path>) -> bool {
     let Some(path) = file else {
         return true;
     };
@@ -198,13 +242,4 @@ pub(crate) fn record(figures: impl IntoIterator<Item = Figure>, file: Option<&Pa
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_line_of_the_failed_seeds_is_run_by_a_command() {
-        let lines = FAILED_SEEDS.lines().filter(|line| !line.starts_with('#'));
-        let seeds = ["run", "operators", "gray"].map(failed_seeds).concat();
-        assert_eq!(seeds.len(), lines.count());
-    }
-}
+mod tests;

@@ -20,6 +20,8 @@ struct Inner {
     prints: bool,
     hashes_payloads: bool,
     violations: Vec<String>,
+    /// Kept apart, so that they never displace a violation.
+    missed_bounds: Vec<String>,
 }
 
 /// More violations than these of one run are not worth printing.
@@ -35,6 +37,7 @@ impl Trace {
                 prints,
                 hashes_payloads: true,
                 violations: Vec::new(),
+                missed_bounds: Vec::new(),
             })),
             begun: Instant::now(),
         }
@@ -80,6 +83,20 @@ impl Trace {
         if violations.len() < VIOLATIONS_MAX {
             violations.push(what);
         }
+    }
+
+    /// Notes that a time bound was missed. The caller must also report a violation, unless the run recovers with nothing lost.
+    pub fn missed_bound(&self, what: String) {
+        self.note(&what);
+        let missed = &mut self.inner.lock().missed_bounds;
+        if missed.len() < VIOLATIONS_MAX {
+            missed.push(what);
+        }
+    }
+
+    /// The time bounds that were missed so far.
+    pub fn missed_bounds(&self) -> Vec<String> {
+        self.inner.lock().missed_bounds.clone()
     }
 
     /// What was broken so far.

@@ -12,12 +12,33 @@ use crate::trace::Trace;
 pub struct Verdict<T> {
     pub seed: u64,
     pub violations: Vec<String>,
+    /// How many of the violations are missed time bounds.
+    missed_bounds: usize,
     /// Equal for equal runs.
     pub hash: u64,
     pub events: u64,
     pub simulated: Duration,
     pub took: Duration,
     pub seen: T,
+}
+
+/// What a run means for a release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grade {
+    Passed,
+    /// The run missed time bounds, but recovered with nothing lost and passed all other checks.
+    Open,
+    Blocking,
+}
+
+impl<T> Verdict<T> {
+    pub fn grade(&self) -> Grade {
+        match self.violations.len() {
+            0 => Grade::Passed,
+            count if count == self.missed_bounds => Grade::Open,
+            _ => Grade::Blocking,
+        }
+    }
 }
 
 /// Runs something where no time passes but what is waited for, and all chance comes from the seed.
@@ -35,7 +56,8 @@ pub fn play<T>(seed: u64, prints: bool, life: impl AsyncFnOnce(Trace) -> T) -> V
         let (hash, events) = trace.hash();
         Verdict {
             seed,
-            violations: trace.violations(),
+            violations: [trace.violations(), trace.missed_bounds()].concat(),
+            missed_bounds: trace.missed_bounds().len(),
             hash,
             events,
             simulated: begun.elapsed(),

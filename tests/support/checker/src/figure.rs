@@ -30,6 +30,9 @@ pub struct Figure {
     pub seconds: f64,
     #[serde(default)]
     pub note: String,
+    /// Where the next run with a time limit [continues](crate::Progress).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub units_done: Option<usize>,
 }
 
 impl Figure {

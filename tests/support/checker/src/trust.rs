@@ -35,6 +35,11 @@ pub const AIMS: &[Aim] = &[
         "Simulation runs that combine faults with operator actions",
     ),
     at_least(
+        "gray",
+        0.0,
+        "Simulation runs with slow disks and faulty links",
+    ),
+    at_least(
         "operations",
         10_000_000.0,
         "Operations checked for linearizability",
@@ -62,6 +67,7 @@ pub const AIMS: &[Aim] = &[
         "etcd watch events checked against a reference model",
     ),
     at_least("canaries", 24.0, "Injected bugs (mutations) detected"),
+    at_least("storage-canaries", 0.0, "Injected storage bugs detected"),
     at_least(
         "porcupine",
         102.0,
@@ -146,6 +152,28 @@ pub fn page(figures: &[Figure], below: &str) -> String {
     }
     let _ = write!(page, "\n{}\n", below.trim());
     page
+}
+
+/// Renders a paragraph with the seeds that are marked `open` in the text of `tests/failed-seeds.txt`.
+#[must_use]
+pub fn open_seeds(failed_seeds: &str) -> String {
+    let open: Vec<String> = failed_seeds
+        .lines()
+        .filter_map(|line| {
+            let words: Vec<&str> = line.split('#').next()?.split_whitespace().collect();
+            match words[..] {
+                [command, seed, "open"] => Some(format!("`{command} {seed}`")),
+                _ => None,
+            }
+        })
+        .collect();
+    let list = match open.is_empty() {
+        true => "none".to_owned(),
+        false => open.join(", "),
+    };
+    format!(
+        "[Open seeds](../tests/failed-seeds.txt), which miss a time bound but recover with no session or lock lost: {list}.\n"
+    )
 }
 
 /// Returns a message for each figure that is below its target count or has violations.
@@ -360,6 +388,13 @@ mod tests {
         assert!(line(&page, AIMS[0].what).contains("| bbb, ccc |"), "{page}");
         assert!(line(&page, "2 targets").contains("| ddd, eee |"), "{page}");
         assert_eq!(current(&figures)[0].commit, "BBB, CCC");
+    }
+
+    #[test]
+    fn only_seeds_that_are_marked_open_are_listed() {
+        let text = open_seeds("# 1 open\ngray 2\n\ngray 3 open\nfaults 4\nrun 5  open # slow\n");
+        let listed: Vec<&str> = text.split('`').skip(1).step_by(2).collect();
+        assert_eq!(listed, ["gray 3", "run 5"]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::ensemble::{Ensemble, node};
 use crate::network::SimNetwork;
 
 /// The default maximum, so that no client gives up before a limit of the run is reached.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Opens a session at a server, however long that takes.

@@ -1,9 +1,11 @@
 //! The faults of a run with gray failures, and what each demands of the ensemble.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use quorate_workload::Raw;
+use tokio::time::{Instant, sleep};
 
 use super::{Cell, Run, overwrite, session_at};
 use crate::calm::next_leader;
@@ -51,15 +53,6 @@ impl Fault {
     ];
 }
 
-pub(super) async fn within<T>(
-    limit: Duration,
-    what: &str,
-    work: impl Future<Output = T>,
-) -> Result<T, String> {
-    let done = timeout(limit, work).await;
-    done.map_err(|_| format!("{what} takes more than {limit:?}"))
-}
-
 impl Run {
     /// Injects a fault, checks the outcome and removes the fault.
     pub(super) async fn inject(&mut self, fault: Fault, leader: u64) -> Result<(), String> {
@@ -75,7 +68,9 @@ impl Run {
                 let may_give_way = self.plan.sync.server == Some(leader);
                 let writing = async {
                     for _ in 0..3 {
-                        within(limit, "a write", self.writes.write_at(follower, 100)).await?;
+                        self.bounds
+                            .within(limit, "a write", self.writes.write_at(follower, 100))
+                            .await?;
                     }
                     Ok::<(), String>(())
                 };
@@ -88,7 +83,7 @@ impl Run {
                 }
             }
             Fault::LeaderKilled | Fault::LeaderLosesPower => {
-                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
+                let mut raw = self.session(follower).await?;
                 match fault {
                     Fault::LeaderKilled => self.ensemble.kill(leader),
                     _ => self.ensemble.cut_power(leader),
@@ -99,19 +94,23 @@ impl Run {
                 };
                 let writing = async {
                     // A long election exceeds the time for which a server keeps its clients without a quorum.
+                    let (begun, mut waiting) = (Instant::now(), pin!(overwrite(&mut raw, 1)));
                     tokio::select! {
                         biased;
-                        _ = overwrite(&mut raw, 1) => {}
-                        () = takeover => return Err("a write waits too long for the new leader".to_owned()),
+                        _ = &mut waiting => {}
+                        () = takeover => {
+                            let missed = "a write waits too long for the new leader";
+                            self.bounds.finish_late(begun, missed, waiting).await?;
+                        }
                     }
                     self.writes.write_at(follower, 100).await;
-                    Ok(())
+                    Ok::<(), String>(())
                 };
-                within(limit, "a write", writing).await??;
+                self.bounds.within(limit, "a write", writing).await??;
                 self.ensemble.start(leader);
             }
             Fault::LeaderDropsLargePackets => {
-                let mut raw = within(limit, "a session", session_at(&network, leader)).await?;
+                let mut raw = self.session(leader).await?;
                 network.set_faults(&self.ways_of(leader), small_packets);
                 let writing = async {
                     next_leader(&self.ensemble, Some(leader), Duration::MAX).await;
@@ -123,39 +122,44 @@ impl Run {
                 };
                 tokio::select! {
                     biased;
-                    written = within(TWO_BROKEN_CONNECTIONS + limit, "a large write", writing) => written?,
+                    written = self.bounds.within(TWO_BROKEN_CONNECTIONS + limit, "a large write", writing) => written?,
                     () = blocked => {}
                 }
                 network.set_faults(&self.ways_of(leader), LinkFaults::default());
             }
             Fault::FollowerDropsLargePackets => {
-                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
+                let mut raw = self.session(follower).await?;
                 network.set_faults(&link[1..], small_packets);
                 let limit = TWO_BROKEN_CONNECTIONS + 2 * self.plan.stall_limit();
-                within(
-                    limit,
-                    "moving a client",
-                    self.writes.burst(&mut raw, 1, LARGE),
-                )
-                .await?;
+                self.bounds
+                    .within(
+                        limit,
+                        "moving a client",
+                        self.writes.burst(&mut raw, 1, LARGE),
+                    )
+                    .await?;
                 network.set_faults(&link, LinkFaults::default());
             }
             Fault::LinkCut => {
-                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
+                let mut raw = self.session(follower).await?;
                 network.block(&link);
                 let moved = self.writes.burst(&mut raw, 1, 100);
-                within(self.plan.stall_limit(), "moving a client", moved).await?;
+                self.bounds
+                    .within(self.plan.stall_limit(), "moving a client", moved)
+                    .await?;
                 network.unblock(|_| true);
             }
             Fault::FollowerDiskHangs => {
-                let mut raw = within(limit, "a session", session_at(&network, follower)).await?;
+                let mut raw = self.session(follower).await?;
                 self.ensemble
                     .disk(follower)
                     .hang_until(Instant::now() + 100 * limit);
                 // More requests than a leader sends without a response. Sending them takes half a second.
                 let moved = self.writes.burst(&mut raw, 100, 100);
                 let limit = Duration::from_millis(500) + self.plan.stall_limit();
-                within(limit, "serving or moving a client", moved).await?;
+                self.bounds
+                    .within(limit, "serving or moving a client", moved)
+                    .await?;
                 self.ensemble.disk(follower).hang_until(Instant::now());
             }
             Fault::Latent(cell) => self.play_cell(cell, leader).await?,
@@ -163,7 +167,11 @@ impl Run {
             Fault::Damage => {
                 let ids = self.ensemble.ids();
                 let sessions = join_all(ids.iter().map(|id| session_at(&network, *id)));
-                let mut sessions = within(limit, "a session", sessions).await?;
+                let mut sessions = self.bounds.within(limit, "a session", sessions).await?;
+                self.bounds
+                    .sessions_in_use
+                    .get_mut()
+                    .extend(sessions.iter().filter_map(Raw::session));
                 let ways: Vec<_> = ids.iter().flat_map(|id| self.ways_of(*id)).collect();
                 let damage = LinkFaults {
                     damage: 0.05,
@@ -178,7 +186,9 @@ impl Run {
                     network.set_faults(&ways, LinkFaults::default());
                 };
                 let both = async { tokio::join!(join_all(bursts), repair) };
-                within(3 * limit, "serving or moving the clients", both).await?;
+                self.bounds
+                    .within(3 * limit, "serving or moving the clients", both)
+                    .await?;
             }
         }
         Ok(())
@@ -194,10 +204,13 @@ impl Run {
         const LINK_TESTS_PER_SECOND: u64 = 2_000;
         let (network, limit) = (self.ensemble.network.clone(), self.plan.recovery_limit());
         self.ensemble.kill(follower);
-        let mut raw = within(limit, "a session", session_at(&network, leader)).await?;
+        let mut raw = self.session(leader).await?;
         let written = self.writes.burst(&mut raw, COUNT, BYTES);
         // The simulated window of a connection holds a tenth of them.
-        within(2 * limit, "a burst of writes", written).await?;
+        self.bounds
+            .within(2 * limit, "a burst of writes", written)
+            .await?;
+        self.bounds.sessions_in_use.get_mut().clear();
         let mut ways = self.ways_of(follower);
         ways.retain(|(_, to)| *to == node(follower));
         let thin = LinkFaults {
@@ -208,7 +221,9 @@ impl Run {
         self.ensemble.start(follower);
         let (begun, data) = (Instant::now(), (COUNT * BYTES) as u64);
         let limit = 2 * Duration::from_secs(data) / BYTES_PER_SECOND + 3 * limit;
-        within(limit, "catching up", self.writes.write_at(follower, 100)).await?;
+        self.bounds
+            .within(limit, "catching up", self.writes.write_at(follower, 100))
+            .await?;
         let sent = network.sent_bytes(&ways) as u64;
         network.set_faults(&ways, LinkFaults::default());
         let overhead = OVERHEAD_PER_SECOND + LINK_TESTS_PER_SECOND * (self.plan.servers - 1);

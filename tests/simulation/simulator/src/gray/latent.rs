@@ -12,8 +12,7 @@ use futures_util::future::{join_all, select_all};
 use quorate_server::consensus::vitals::Diagnosis;
 use tokio::time::{sleep, timeout};
 
-use super::faults::within;
-use super::{Run, overwrite, session_at};
+use super::{Run, overwrite};
 use crate::calm::next_leader;
 use crate::ensemble::node;
 use crate::network::NameService;
@@ -127,7 +126,9 @@ impl Run {
         sleep(DIAGNOSED_WITHIN + 20 * self.plan.round_trip.time()).await;
         if cell.latent == Latent::SlowDisk {
             let limit = self.plan.recovery_limit();
-            within(2 * limit, "a write", self.writes.write_at(follower, 100)).await?;
+            self.bounds
+                .within(2 * limit, "a write", self.writes.write_at(follower, 100))
+                .await?;
             sleep(DIAGNOSED_WITHIN + 2 * self.plan.sync.time()).await;
         }
         let (leader, diagnosis) = self.diagnose().await?;
@@ -211,7 +212,9 @@ impl Run {
         };
         let write = async |id| {
             let what = format!("a write at server {id}");
-            within(limit, &what, self.writes.write_at(id, 100)).await
+            self.bounds
+                .within(limit, &what, self.writes.write_at(id, 100))
+                .await
         };
         join_all(ids.into_iter().map(write))
             .await
@@ -233,7 +236,7 @@ impl Run {
         }
         let ids = self.ensemble.running().into_iter();
         let writes = select_all(ids.map(|id| Box::pin(self.writes.write_at(id, 100))));
-        within(limit, "a write", writes).await.map(drop)
+        self.bounds.within(limit, "a write", writes).await.map(drop)
     }
 
     async fn stop(&mut self, id: u64) -> Result<(), String> {
@@ -244,14 +247,16 @@ impl Run {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        within(limit, "a graceful stop", exited).await
+        self.bounds.within(limit, "a graceful stop", exited).await
     }
 
     /// Starts a server, and waits until it accepts a write.
     async fn restart(&mut self, id: u64) -> Result<(), String> {
         self.ensemble.start(id);
         let limit = 4 * SLOW_LOOKUP + 3 * self.plan.recovery_limit();
-        within(limit, "a restart", self.writes.write_at(id, 100)).await
+        self.bounds
+            .within(limit, "a restart", self.writes.write_at(id, 100))
+            .await
     }
 
     async fn trigger(
@@ -270,8 +275,10 @@ impl Run {
                     .server(leader)
                     .ok_or("the leader has exited")?;
                 let transfer = server.services().consensus.hand_over(Some(follower));
-                let transferred =
-                    within(self.plan.recovery_limit(), "a transfer", transfer).await?;
+                let transferred = self
+                    .bounds
+                    .within(self.plan.recovery_limit(), "a transfer", transfer)
+                    .await?;
                 transferred.map_err(|error| error.to_string())?;
                 return self.write_without(setting, None).await;
             }
@@ -305,13 +312,13 @@ impl Run {
         self.ensemble.kill(follower);
         self.write_without(setting, Some(follower)).await?;
         let limit = self.plan.recovery_limit();
-        let opened = session_at(&self.ensemble.network, leader);
-        let mut raw = within(limit, "a session", opened).await?;
+        let mut raw = self.session(leader).await?;
         // The log is purged up to the oldest of three snapshots.
         for _ in 0..5 {
             overwrite(&mut raw, SNAPSHOT_ENTRIES + 1).await;
             sleep(Duration::from_millis(100) + 6 * self.plan.sync.time()).await;
         }
+        self.bounds.sessions_in_use.get_mut().clear();
         if !setting.is_promised {
             self.ensemble.start(follower);
             sleep(limit).await;

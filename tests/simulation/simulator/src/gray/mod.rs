@@ -4,17 +4,22 @@
 //! until clients are served again, as a multiple of the delays. No server may exit, replicas must agree entry by entry, and
 //! every acknowledged value must be read back unchanged.
 
+mod bounds;
 mod client;
 mod faults;
 mod latent;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
+use quorate_workload::Raw;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use self::bounds::Bounds;
 use self::client::Writes;
 pub use self::client::{overwrite, session_at};
 pub use self::faults::Fault;
@@ -106,10 +111,16 @@ struct Run {
     plan: Plan,
     ensemble: Ensemble,
     writes: Writes,
+    bounds: Bounds,
 }
 
 /// Runs a plan. The verdict has the number of acknowledged writes.
 pub fn run_plan(plan: Plan) -> Verdict<usize> {
+    run_with(plan, Run::live)
+}
+
+/// Runs `life`, and then the final checks.
+fn run_with(plan: Plan, life: impl AsyncFnOnce(&mut Run) -> Result<(), String>) -> Verdict<usize> {
     play(plan.seed, false, async move |trace| {
         let weather = Weather {
             latency_ms: (0, 1),
@@ -126,12 +137,26 @@ pub fn run_plan(plan: Plan) -> Verdict<usize> {
             settings.snapshot_entries = latent::SNAPSHOT_ENTRIES as u64;
             settings.limits.push(("autopurge.purgeInterval", 1));
         }
+        let ensemble = Ensemble::new(plan.seed, settings, network.clone(), trace.clone());
         let mut run = Run {
-            ensemble: Ensemble::new(plan.seed, settings, network.clone(), trace.clone()),
+            bounds: Bounds::new(trace.clone(), ensemble.witnesses.clone()),
+            ensemble,
             writes: Writes::new(network),
             plan,
         };
-        if let Err(what) = run.live().await {
+        let checked = async {
+            life(&mut run).await?;
+            let leader = run.heal().await?;
+            run.writes.verify(leader).await?;
+            if trace.missed_bounds().is_empty() {
+                return Ok(());
+            }
+            // A late run has to show that it has neither lost a session nor been delayed by a crash.
+            run.bounds.check_sessions()?;
+            run.ensemble.bury();
+            run.ensemble.first_failure.take().map_or(Ok(()), Err)
+        };
+        if let Err(what) = checked.await {
             trace.violation(format!("{what}; {:?}", run.plan));
         }
         delivering.abort();
@@ -140,12 +165,17 @@ pub fn run_plan(plan: Plan) -> Verdict<usize> {
 }
 
 impl Run {
-    async fn live(&mut self) -> Result<(), String> {
+    /// Starts all servers, and returns the leader.
+    async fn start(&mut self) -> Result<u64, String> {
         self.ensemble.use_names();
         for id in self.ensemble.ids() {
             self.ensemble.start(id);
         }
-        let leader = self.heal().await?;
+        self.heal().await
+    }
+
+    async fn live(&mut self) -> Result<(), String> {
+        let leader = self.start().await?;
         let mut raw = session_at(&self.ensemble.network, leader).await;
         if !overwrite(&mut raw, FIRST_ENTRIES).await {
             return Err("a write fails before the first fault".to_owned());
@@ -154,14 +184,28 @@ impl Run {
         // To the servers, a sudden distance looks like a partition at first.
         sleep(30 * self.plan.round_trip.time()).await;
         for fault in self.plan.faults.clone() {
+            self.bounds.context = format!("{fault:?} in {:?}", self.plan);
             let result = async {
                 let leader = self.heal().await?;
                 self.inject(fault, leader).await
             };
             result.await.map_err(|what| format!("{fault:?}: {what}"))?;
         }
-        let leader = self.heal().await?;
-        self.writes.verify(leader).await
+        Ok(())
+    }
+
+    /// Opens a session that is in use until the current fault is healed.
+    async fn session(&self, server: u64) -> Result<Raw, String> {
+        let opened = session_at(&self.ensemble.network, server);
+        let raw = self
+            .bounds
+            .within(self.plan.recovery_limit(), "a session", opened)
+            .await?;
+        self.bounds
+            .sessions_in_use
+            .borrow_mut()
+            .extend(raw.session());
+        Ok(raw)
     }
 
     fn slow_down(&self) {
@@ -186,14 +230,19 @@ impl Run {
 
     /// Waits until every server accepts a write, and returns the leader. The delays stay.
     async fn heal(&mut self) -> Result<u64, String> {
+        self.bounds.sessions_in_use.get_mut().clear();
         // A start syncs about a dozen times.
         let limit = 3 * self.plan.recovery_limit();
         for id in self.ensemble.ids() {
-            let written = timeout(limit, self.writes.write_at(id, 100)).await;
+            let (what, write) = (
+                format!("a write at server {id}"),
+                self.writes.write_at(id, 100),
+            );
+            let written = self.bounds.within(limit, &what, write).await;
             if let Some((id, exit)) = self.ensemble.bury().pop() {
                 return Err(format!("server {id} has exited: {exit:?}"));
             }
-            written.map_err(|_| format!("server {id} accepts no write for {limit:?}"))?;
+            written?;
         }
         let leader = next_leader(&self.ensemble, None, limit).await;
         leader.ok_or_else(|| format!("no leader for {limit:?}"))

@@ -1,4 +1,5 @@
-//! Regenerates the table in `docs/trust.md` from `docs/trust/figures.jsonl`, and keeps the sections below it.
+//! Regenerates the table in `docs/trust.md` from `docs/trust/figures.jsonl` and the list of open seeds from
+//! `tests/failed-seeds.txt`, and keeps the sections below them.
 //!
 //! Usage: `trust [DOCS]`, where DOCS is the documentation directory (default `docs`). Figures that are below their
 //! target or have violations are listed on standard error. If there are no violations, the record is compacted to
@@ -18,7 +19,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let page = docs.join("trust.md");
     let text = text_of(&page)?;
     let below = text.find("\n## ").map_or("", |heading| &text[heading..]);
-    fs::write(page, trust::page(&figures, below))?;
+    let open = trust::open_seeds(&text_of(&docs.join("../tests/failed-seeds.txt"))?);
+    fs::write(page, trust::page(&figures, &(open + below)))?;
     for shortfall in trust::shortfalls(&figures) {
         writeln!(io::stderr(), "{shortfall}")?;
     }
