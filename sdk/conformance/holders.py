@@ -14,8 +14,9 @@ from pathlib import Path
 from proxy import Link
 from servers import LIMIT_S, wait_until
 
+from tests.support.product import ENVIRONMENT, QUORATE, ROOT, spawn
+
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
 BUILD = ROOT / "target" / "sdk"
 LIBRARIES = ["python", "asyncio", "go", "java"]
 IMPLEMENTATIONS = [*LIBRARIES, "rust", "cli"]
@@ -43,7 +44,7 @@ def command(implementation, connect, path, identity, timeout_ms, witness, rounds
     if implementation == "cli":
         # --wait also limits connecting, to one second for a try, which a loaded machine can exceed.
         flags = {"try": "--wait=10s", "wait": "--wait=10s", "kazoo": "--naming=kazoo", "delay": "--lock-delay=5m"}
-        binary = binary or os.environ["QUORATE_BIN"]
+        binary = binary or QUORATE
         verb = [binary, "elect" if "elect" in options else "lock", path, "--server", connect]
         verb += ["--id", identity, f"--session-timeout={timeout_ms}ms", "--grace=5m", f"--timeout={LIMIT_S}s"]
         return [*verb, *(flags[it] for it in options if it in flags), "--", *python]
@@ -65,9 +66,9 @@ class Holder:
         chroot = "/conformance" if "chroot" in options and implementation != "go" else ""
         connect, path = link.connect + chroot, cell.path.removeprefix(chroot)
         arguments = (connect, path, self.identity, timeout_s * 1000, cell.witness, rounds, options)
-        with starting, open(self.log, "w") as log:
-            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
-            self.process = subprocess.Popen(command(implementation, *arguments), text=True, **pipes)
+        with starting:
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+            self.process = spawn(cell.cleanup, command(implementation, *arguments), self.log, **pipes)
             cell.holders.append(self)
             threading.Thread(target=self._read, args=(implementation == "cli",), daemon=True).start()
             if implementation != "cli":
@@ -108,11 +109,6 @@ class Holder:
     def shut_down(self):
         self.process.send_signal(signal.SIGTERM)
 
-    def close(self):
-        self.process.kill()
-        self.process.wait()
-        self.process.stdin.close()
-
 
 class Cell:
     """One scenario with one implementation, on a path of its own."""
@@ -124,7 +120,7 @@ class Cell:
         self.witness = self.directory / "witness"
         self.witness.touch()
         self.holders, self.tokens, self._links, self._faults = [], [], [], []
-        self._begun = time.monotonic()
+        self._begun, self.cleanup = time.monotonic(), contextlib.ExitStack()
 
     def link(self, timeout_s_max=None):
         self._links.append(Link(self.servers.addresses, timeout_s_max and timeout_s_max * 1000))
@@ -173,12 +169,13 @@ class Cell:
 
     def quorate(self, verb, *arguments):
         """Runs a command on the cell's path, and returns its JSON output."""
-        words = [os.environ["QUORATE_BIN"], verb, self.path, *arguments, "--output=json", f"--timeout={LIMIT_S}s"]
+        words = [QUORATE, verb, self.path, *arguments, "--output=json", f"--timeout={LIMIT_S}s"]
         words += ["--server", ",".join(self.servers.addresses)]
-        done = subprocess.run(words, capture_output=True, text=True, check=False)
+        done = subprocess.run(words, env=ENVIRONMENT, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{words}: {done.stderr}"
         return json.loads(done.stdout)
 
     def close(self):
-        for part in [*self.holders, *self._links]:
+        self.cleanup.close()
+        for part in [*(it.process.stdin for it in self.holders), *self._links]:
             part.close()

@@ -2,12 +2,13 @@
 
 import contextlib
 import ctypes
-import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 from servers import LIMIT_S, ZOOKEEPER, ZOOKEEPER_SETTINGS, mode, wait_until
+
+from tests.support.product import QUORATE, serve
 
 _CLONE_NEWNET = 0x40000000
 _SUBNET, _PORT = "10.0.0", 2181
@@ -32,20 +33,15 @@ class Host:
         self._enter = ("nsenter", "--net", f"--target={keeper.pid}")
         _ip(f"link add name host{number} master switch up type veth peer name eth0 netns {keeper.pid}")
         _ip("link set lo up", f"address add {_SUBNET}.{number}/24 dev eth0", "link set eth0 up", prefix=self._enter)
-        home.mkdir()
-        (home / "myid").write_text(str(number))
-        members = [f"server.{it}={_SUBNET}.{it}:2888:3888" for it in (1, 2, 3)]
-        settings = [*ZOOKEEPER_SETTINGS, *members, f"clientPort={_PORT}", f"dataDir={home}", ""]
-        home.with_suffix(".cfg").write_text("\n".join(settings))
+        self._number, self._stack = number, stack
         self.start()
-        stack.callback(self.kill)
 
     def start(self) -> None:
         # A server on a real host does not compete with its clients for CPU. Linux shares CPU between sessions first.
-        words = [*self._enter, "setsid", "nice", "-n", "-10", "setpriv", "--pdeathsig=KILL"]
-        words += [*self._program, self._home.with_suffix(".cfg")]
-        with open(self._home.with_suffix(".log"), "a") as log:
-            self.process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        words = [*self._enter, "setsid", "nice", "-n", "-10", *self._program]
+        members = [f"server.{it}={_SUBNET}.{it}:2888:3888" for it in (1, 2, 3)]
+        settings = [*ZOOKEEPER_SETTINGS, *members, f"clientPort={_PORT}"]
+        self.process = serve(self._stack, self._home, settings, self._number, words)
 
     def stop(self) -> None:
         self.process.terminate()
@@ -89,6 +85,6 @@ def three_hosts(directory: Path, is_zookeeper: bool) -> Iterator[list[Host]]:
         raise OSError(ctypes.get_errno(), "cannot create a network namespace: run this as root")
     _ip("link set lo up", "link add name switch address 02:00:00:00:00:01 up type bridge")
     _ip(f"address add {_SUBNET}.254/24 dev switch")
-    program = ZOOKEEPER if is_zookeeper else [os.environ["QUORATE_BIN"], "serve"]
+    program = ZOOKEEPER if is_zookeeper else [QUORATE, "serve"]
     with contextlib.ExitStack() as stack:
         yield leader_first([Host(it, program, directory / f"server-{it}", stack) for it in (1, 2, 3)])

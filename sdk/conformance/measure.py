@@ -11,13 +11,17 @@ import statistics
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import NamedTuple
 
+sys.path.append(str(Path(__file__).resolve().parents[2]))
 from clients import Client, Failure
 from holders import BUILD, command
 from quorate_locks.testing import Ensemble
 from relay import Relay
 from servers import mode, wait_until
+
+from tests.support.product import QUORATE, use_known_environment
 
 LANGUAGES = ["python", "go", "java"]
 LOCKS = ["library", "plain"]
@@ -107,12 +111,13 @@ def main() -> int:
     arguments = parser.parse_args()
     if unknown := set(arguments.only) - {*LANGUAGES, *METRICS}:
         parser.error(f"not a language or metric: {', '.join(unknown)}")
+    use_known_environment()
     LOGS.mkdir(parents=True, exist_ok=True)
     has_failed = False
     with contextlib.ExitStack() as stack:
         # One server for all clients, so that both locks take the same route.
         if not (server := arguments.server):
-            addresses = stack.enter_context(Ensemble()).connect.split(",")
+            addresses = stack.enter_context(Ensemble(binary=QUORATE)).connect.split(",")
             server = wait_until(lambda: [it for it in addresses if mode(it) == "follower"], "a follower")[0]
         print("| Median (range) | Language | Library | Plain lock | Ratio |\n| --- | --- | ---: | ---: | ---: |")
         for metric in [METRICS[it] for it in METRICS if it in arguments.only] or METRICS.values():

@@ -3,10 +3,11 @@
 import contextlib
 import re
 import socket
-import subprocess
 import time
 
 from quorate_locks.testing import Ensemble
+
+from tests.support.product import QUORATE, free_port, serve
 
 LIMIT_S = 90
 ZOOKEEPER = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dzookeeper.preAllocSize=1024"]
@@ -35,10 +36,10 @@ def mode(address: str) -> str:
 class Quorate:
     is_quorate = True
 
-    def __init__(self, _directory):
-        self._ensemble = Ensemble()
+    def __init__(self, cleanup, _directory):
+        self._ensemble = cleanup.enter_context(Ensemble(binary=QUORATE))
         self.addresses = self._ensemble.connect.split(",")
-        self.kill_leader, self.close = self._ensemble.kill_leader, self._ensemble.close
+        self.kill_leader = self._ensemble.kill_leader
 
     def expire(self, link):
         self._ensemble.expire(link.session)
@@ -47,25 +48,13 @@ class Quorate:
 class ZooKeeper:
     is_quorate = False
 
-    def __init__(self, directory):
-        with contextlib.ExitStack() as stack:
-            ports = [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(9)]
+    def __init__(self, cleanup, directory):
+        ports = [free_port() for _ in range(9)]
         self.addresses = [f"127.0.0.1:{port}" for port in ports[:3]]
         members = [f"server.{n}=127.0.0.1:{ports[3 + n]}:{ports[6 + n]};{self.addresses[n]}" for n in range(3)]
-        self._processes = []
-        for number in range(3):
-            home = directory / f"zookeeper-{number}"
-            home.mkdir()
-            (home / "myid").write_text(str(number))
-            (home / "zoo.cfg").write_text("\n".join([*ZOOKEEPER_SETTINGS, *members, f"dataDir={home}", ""]))
-            with open(home / "log", "w") as log:
-                command = [*ZOOKEEPER, home / "zoo.cfg"]
-                self._processes.append(subprocess.Popen(command, stdout=log, stderr=log))
-        try:
-            wait_until(lambda: all(mode(it) for it in self.addresses), "ZooKeeper")
-        except BaseException:
-            self.close()
-            raise
+        settings = [*ZOOKEEPER_SETTINGS, *members]
+        self._processes = [serve(cleanup, directory / f"zookeeper-{n}", settings, n, ZOOKEEPER) for n in range(3)]
+        wait_until(lambda: all(mode(it) for it in self.addresses), "ZooKeeper")
 
     def expire(self, link):
         link.close_session()
@@ -73,8 +62,3 @@ class ZooKeeper:
     def kill_leader(self):
         modes = [mode(it) == "leader" for it in self.addresses]
         self._processes[modes.index(True)].kill()
-
-    def close(self):
-        for process in self._processes:
-            process.kill()
-            process.wait()

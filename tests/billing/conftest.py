@@ -11,10 +11,12 @@ from fleet import SERVICES, Fleet
 from quorate_locks.testing import Ensemble
 from support import HERE
 
+from tests.support.product import QUORATE, USER_ENVIRONMENT
+
 
 @pytest.fixture(scope="session", params=list(SERVICES))
 def language(request: pytest.FixtureRequest) -> str:
-    subprocess.run([HERE / "check", request.param], check=True)
+    subprocess.run([HERE / "check", request.param], env=USER_ENVIRONMENT, check=True)
     return str(request.param)
 
 
@@ -32,7 +34,7 @@ def database(postgres_port: int) -> Iterator[Database]:
 
 @pytest.fixture
 def ensemble() -> Iterator[Ensemble]:
-    with Ensemble() as ensemble:
+    with Ensemble(binary=QUORATE) as ensemble:
         yield ensemble
 
 

@@ -12,7 +12,9 @@ from typing import Any
 
 import psycopg
 from psycopg.rows import namedtuple_row
-from support import EXAMPLE, HERE, free_port, wait_for
+from support import EXAMPLE, HERE, wait_for
+
+from tests.support.product import free_port
 
 OK, CANCELLED, STALE_TOKEN = "ok", "57014", "QT001"
 

@@ -10,7 +10,9 @@ from pathlib import Path
 
 from database import Database
 from quorate_locks.testing import Ensemble, Link
-from support import EXAMPLE, HERE, LIMIT_S, ROOT, free_port, wait_for
+from support import EXAMPLE, HERE, LIMIT_S, ROOT, wait_for
+
+from tests.support.product import free_port
 
 BUILD = ROOT / "target/billing"
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{BUILD}/classes:{BUILD}/jars/*"]

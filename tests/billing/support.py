@@ -1,6 +1,5 @@
-"""Paths, ports and bounded waiting."""
+"""Paths and bounded waiting."""
 
-import socket
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -19,10 +18,3 @@ def wait_for(event: str, poll: Callable[[], T | None]) -> T:
         assert time.monotonic() < deadline, f"timed out waiting for {event}"
         time.sleep(0.1)
     return result
-
-
-def free_port() -> int:
-    """Leaves the port in TIME_WAIT, so that for a minute only a server that names it can bind it."""
-    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
-        listener.accept()[0].close()
-        return int(listener.getsockname()[1])

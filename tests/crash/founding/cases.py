@@ -1,12 +1,15 @@
-"""The names of all cases, and which of them CI runs."""
+"""The names of all cases, and which of them CI runs. test_founding.py runs this module once per case."""
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from . import sweeps
 from .campaign import run_schedule
 from .lab import Lab
+from .processes import run
 from .scenarios import SCENARIOS, TLS_SCENARIOS
 
 # Each sweep is split into this many cases, which take every Nth step and can run concurrently.
@@ -58,3 +61,12 @@ def all_cases(seeds: range) -> dict[str, Case]:
     cases |= _sweep("kill/import", sweeps.import_tree, in_ci=PARTS)
     cases |= _sweep("kill/recover", sweeps.recover, in_ci=1)
     return cases | {f"schedule/{seed}": Case(partial(run_schedule, seed=seed)) for seed in seeds}
+
+
+if __name__ == "__main__":
+    name, directory, sources = sys.argv[1:]
+    seed = int(name.removeprefix("schedule/")) if name.startswith("schedule/") else 0
+    run("ip", "link", "set", "lo", "up")
+    with Lab(Path(directory), Path(sources)) as lab:
+        summary = all_cases(range(seed, seed + 1))[name].run(lab)
+    print(summary or "")

@@ -9,14 +9,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-CURRENT = Path(os.environ.get("QUORATE_BIN", "target/debug/quorate")).resolve()
+from tests.support.product import ENVIRONMENT, QUORATE
+
+CURRENT = Path(QUORATE)
 RELEASED = Path(os.environ.get("QUORATE_RELEASED", "QUORATE_RELEASED is not set")).resolve()
 ETCD_TOOLS = Path(os.environ.get("QUORATE_ETCD_TOOLS", "QUORATE_ETCD_TOOLS is not set")).resolve()
 # The limit of every wait. Only a failing case waits this long.
 PATIENCE_S = float(os.environ.get("QUORATE_PATIENCE_S", "120"))
 
-# Quorate and etcd read settings from variables, so none is inherited.
-ENVIRONMENT = {"PATH": os.environ["PATH"]}
 FILE_CALLS = "fsync,fdatasync,/^rename,/^unlink,/^mkdir,/^rmdir,/^link"
 BEGUN = time.monotonic()
 

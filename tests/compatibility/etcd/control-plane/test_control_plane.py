@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Replaces the three etcd members of a Kubernetes control plane by Quorate, and goes back by a snapshot.
 
 kubeadm writes the members' certificates and flags. Each member runs in its own network namespace. A client creates
@@ -19,23 +18,22 @@ import shutil
 import ssl
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
 import yaml
 
+from tests.support.product import QUORATE, ROOT, USER_ENVIRONMENT, run_isolated
+
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[3]
-QUORATE = Path(os.environ.get("QUORATE_BIN", ROOT / "target/debug/quorate")).resolve()
 KUBERNETES = Path(os.environ.get("KUBERNETES_BIN", ROOT / "target/kubernetes-server/bin"))
 OBJECTS = "/api/v1/namespaces/default/configmaps"
 CONTROLLER_LEASE = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager"
 TIMEOUT_S = 180
-PROCESSES: list[subprocess.Popen[bytes]] = []
 
 
 def run(*words: object, env: dict[str, str] | None = None) -> str:
@@ -45,8 +43,7 @@ def run(*words: object, env: dict[str, str] | None = None) -> str:
 
 def spawn(log: Path, *words: object) -> subprocess.Popen[bytes]:
     with log.open("ab") as output:
-        PROCESSES.append(subprocess.Popen([str(word) for word in words], stdout=output, stderr=output))
-    return PROCESSES[-1]
+        return subprocess.Popen([str(word) for word in words], stdout=output, stderr=output)
 
 
 def stop(process: subprocess.Popen[bytes]) -> None:
@@ -261,21 +258,16 @@ def scenario(work: Path, tools: Path) -> None:
     plane.check("restored into etcd")
 
 
-def main() -> None:
-    if len(sys.argv) == 1:
-        tools = subprocess.check_output([HERE.parent / "install-etcd"], text=True).strip()
-        os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, __file__, tools])
-    work = Path(tempfile.mkdtemp(prefix="quorate-control-plane-"))
-    try:
-        scenario(work, Path(sys.argv[1]))
-    except BaseException as error:
-        print(getattr(error, "stderr", ""), f"failed; the logs are in {work}", file=sys.stderr)
-        raise
-    finally:
-        for process in PROCESSES:
-            stop(process)
-    shutil.rmtree(work)
+@pytest.mark.timeout(3600)
+def test_objects_survive_the_replacement_of_etcd(tmp_path_factory: pytest.TempPathFactory) -> None:
+    tools = subprocess.check_output([HERE.parent / "install-etcd"], env=USER_ENVIRONMENT, text=True).strip()
+    work = tmp_path_factory.mktemp("control-plane")
+    print(run_isolated([__file__, work, tools], work / "scenario.log", KUBERNETES_BIN=str(KUBERNETES)))
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        scenario(Path(sys.argv[1]), Path(sys.argv[2]))
+    except subprocess.CalledProcessError as error:
+        error.add_note(error.stderr)
+        raise
