@@ -1,7 +1,6 @@
 //! Limits that operators set at run time, fair writes and usage reports, on both ports.
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::Duration;
 
 use quorate_protocol::multi::MultiOp;
@@ -12,6 +11,7 @@ use quorate_tests::client::{
     get_data, set_data, set_record,
 };
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::etcd::{Gateway, base64, ensemble, number, revision, started};
 use quorate_tests::http;
 use quorate_tests::process::{Finished, Process, run};
@@ -45,7 +45,7 @@ fn connect(ensemble: &Ensemble, id: u64) -> Connection {
 
 /// Runs a command against server 1.
 fn quorate(ensemble: &Ensemble, words: &str) -> Finished {
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.args(words.split(' ')).args(["-o", "json"]);
     command.arg(format!("--server={}", ensemble.address(1)));
     command.env("QUORATE_ADMIN", ensemble.data_dir(1));
@@ -257,7 +257,7 @@ fn keys_and_bytes_under_a_prefix_are_limited_through_deletes_and_compactions() {
     gateway.put("a b/1", "x");
     let is_accepted = |key, value| gateway.call("kv/put", &put(key, value))["code"].is_null();
     // The prefix has a space, and so cannot go through `limits`.
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.args([
         "limits",
         "set",
@@ -606,7 +606,7 @@ fn limits_can_be_set_under_quorate_etcd_through_a_port_that_serves_only_the_loca
         directory.path().join("data"),
         Gateway::at((ip, 2379).into()),
     );
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.args(["etcd", "--data-dir"]).arg(&data);
     for (flag, port) in [
         ("listen-client", 2379),
@@ -618,7 +618,7 @@ fn limits_can_be_set_under_quorate_etcd_through_a_port_that_serves_only_the_loca
     }
     let _server = Process::start("etcd", command, &directory.path().join("log")).unwrap();
     gateway.until_healthy();
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command
         .args(["limits", "set", "--prefix=a", "--requests=0", "--admin"])
         .arg(&data);

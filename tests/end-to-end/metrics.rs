@@ -8,6 +8,7 @@ use quorate_protocol::{Id, Request};
 use quorate_tests::client::Connection;
 use quorate_tests::etcd::{ensemble, started};
 use quorate_tests::http;
+use quorate_tests::this_test::document;
 use quorate_tests::this_test::until;
 
 #[test]
@@ -17,7 +18,7 @@ fn the_manual_lists_exactly_the_metrics_that_are_always_zero() {
         ensemble.launch(id).flags = vec![format!("--admin-address={}", ensemble.address(id).ip())];
     }
     let mut ensemble = started(ensemble);
-    let page = include_str!("../../docs/monitoring/README.md");
+    let page = document("docs/monitoring/README.md");
     let (_, section) = page.split_once("### Metrics that are always 0").unwrap();
     let rows = section.split("\n#").next().unwrap().lines();
     let names = rows.filter_map(|row| row.split('|').nth(1));

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use tempfile::TempDir;
+
+use crate::environment::isolated;
+use crate::run::document;
 
 /// The binary in an empty directory, with nothing of the tester's environment that it reads.
 struct Quorate {
@@ -19,14 +22,8 @@ impl Quorate {
     }
 
     fn run(&self, args: &[&str], variables: &[(&str, &str)]) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_quorate"));
         command.current_dir(self.dir.path()).args(args);
-        for (name, _) in std::env::vars_os() {
-            let name = name.to_string_lossy().into_owned();
-            if name.starts_with("QUORATE_") || name == "RUST_LOG" {
-                command.env_remove(name);
-            }
-        }
         command.envs(variables.iter().copied());
         command.output().expect("the binary runs")
     }
@@ -308,7 +305,7 @@ fn the_super_digest_comes_from_a_file_or_the_environment_and_shows_in_no_message
 /// A setting nobody can find is none, and one that is only documented is worse.
 #[test]
 fn the_manual_has_every_flag_beside_its_variable_and_no_other() {
-    let page = include_str!("../../../docs/configuration.md");
+    let page = document("docs/configuration.md");
     let output = run(&["serve", "--help"]);
     let help = text(&output.stdout);
     let settings = |text: &str| -> BTreeSet<String> {

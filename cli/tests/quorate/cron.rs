@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::lone::{Lone, signal};
 use crate::run::{assert_names, said, until};
 
@@ -40,7 +41,7 @@ impl Host {
     }
 
     fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_quorate"));
         command.env("QUORATE_SERVER", self.server.address());
         command.args(words.split(' '));
         command

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::run::{quorate, said, until};
 
 /// For anything that must come about in the end, on a machine that has other things to do.
@@ -36,7 +37,7 @@ impl Dev {
 
     fn start_at(arguments: &[&str], client_port: &str) -> Self {
         let temporary = TempDir::new().expect("a temporary directory");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_quorate"));
         command
             .arg("dev")
             .args(arguments)
@@ -142,7 +143,7 @@ fn leader_in(line: &str) -> Option<u64> {
 }
 
 fn signal(pid: u32, name: &str) {
-    let status = Command::new("sh")
+    let status = isolated("sh")
         .args(["-c", &format!("kill -{name} {pid}")])
         .status()
         .expect("there is a shell");
@@ -245,7 +246,7 @@ fn a_folder_that_was_named_is_kept_and_gone_on_with() {
 fn a_port_that_is_taken_is_named() {
     let ports = free_ports();
     let _taken = TcpListener::bind(("127.0.0.1", ports + 708)).expect("it is free");
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let output = isolated(env!("CARGO_BIN_EXE_quorate"))
         .args(["dev", "--client-port", &ports.to_string()])
         .output()
         .expect("the binary runs");

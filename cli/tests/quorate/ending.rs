@@ -1,7 +1,7 @@
 //! Commands that are told to end: soon, whether servers answer or not, and with what they have done.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use quorate_ports::reserve_port;
@@ -10,12 +10,13 @@ use tempfile::TempDir;
 
 use super::lone::{Lone, signal, wait};
 use super::run::{assert_names, quorate, said};
+use crate::environment::isolated;
 
 /// Far longer than the hang deadline, so that a command that waits for a timeout fails the test.
 const LONG: &str = "1h";
 
 fn start(server: &str, arguments: &[&str]) -> Child {
-    let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let child = isolated(env!("CARGO_BIN_EXE_quorate"))
         .args(arguments)
         .env("QUORATE_SERVER", server)
         .env("QUORATE_TIMEOUT", LONG)

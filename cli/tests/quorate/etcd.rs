@@ -13,6 +13,7 @@ use quorate_ports::{reserve_address, reserve_port};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::run::{assert_names, said, until};
 
 const READY: &str = "ready to serve client requests";
@@ -41,7 +42,7 @@ impl Lab {
     }
 
     fn etcd(&self, words: &str) -> Command {
-        let mut command = Command::new(self.path("etcd"));
+        let mut command = isolated(self.path("etcd"));
         command.args(words.split_whitespace());
         command.current_dir(self.0.path()).stdin(Stdio::null());
         command

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::dev::{free_ports, has_ended};
+use crate::environment::isolated;
 use crate::run::{quorate, quorate_with, said, text, until};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_quorate");
@@ -28,7 +29,7 @@ struct Fixture {
 
 impl Fixture {
     fn start(flags: &[&str]) -> Self {
-        Self::of(Command::new(BINARY).args(FLAGS.split(' ')).args(flags))
+        Self::of(isolated(BINARY).args(FLAGS.split(' ')).args(flags))
     }
 
     fn of(command: &mut Command) -> Self {
@@ -208,7 +209,7 @@ fn twenty_fixtures_start_concurrently() {
 #[test]
 fn nothing_remains_after_sigkill() {
     let script = format!("\"$0\" {FLAGS} --servers 1; exit");
-    let mut parent = Fixture::of(Command::new("sh").args(["-c", &script, BINARY]));
+    let mut parent = Fixture::of(isolated("sh").args(["-c", &script, BINARY]));
     parent.child.kill().expect("it is running");
     parent.assert_leaves_nothing();
 
@@ -216,7 +217,7 @@ fn nothing_remains_after_sigkill() {
     itself.child.kill().expect("it is running");
     itself.assert_leaves_nothing();
 
-    let group = Fixture::of(Command::new(BINARY).args(FLAGS.split(' ')).process_group(0));
+    let group = Fixture::of(isolated(BINARY).args(FLAGS.split(' ')).process_group(0));
     kill_process_group(Pid::from_child(&group.child), Signal::KILL).expect("it is running");
     group.assert_leaves_nothing();
 }
@@ -225,7 +226,7 @@ fn nothing_remains_after_sigkill() {
 fn a_fixture_whose_output_has_no_reader_exits() {
     let (reader, writer) = io::pipe().expect("a pipe");
     drop(reader);
-    let mut command = Command::new(BINARY);
+    let mut command = isolated(BINARY);
     let command = command.args(FLAGS.split(' ')).args(["--servers", "1"]);
     let mut child = command.stdout(writer).spawn().expect("it starts");
     until("it exits", || has_ended(child.id()));
@@ -234,10 +235,10 @@ fn a_fixture_whose_output_has_no_reader_exits() {
 
 #[test]
 fn a_named_parent_counts_even_behind_a_wrapper_or_if_it_has_already_exited() {
-    let cat = Command::new("cat").stdin(Stdio::piped()).spawn();
+    let cat = isolated("cat").stdin(Stdio::piped()).spawn();
     let mut parent = cat.expect("it starts");
     let flags = format!("{FLAGS}={} --servers 1", parent.id());
-    let mut fixture = Fixture::of(Command::new(BINARY).args(flags.split(' ')));
+    let mut fixture = Fixture::of(isolated(BINARY).args(flags.split(' ')));
     fixture.assert_serves(&fixture.servers()[0]);
     // Its own parent may reap it only after the fixture has closed an inherited pipe.
     parent.kill().expect("it is running");
@@ -253,7 +254,7 @@ fn a_named_parent_counts_even_behind_a_wrapper_or_if_it_has_already_exited() {
 
 /// The first run has reserved ports, which no other test can take between the runs.
 fn start_kept(flags: &[&str]) -> Fixture {
-    let mut command = Command::new(BINARY);
+    let mut command = isolated(BINARY);
     let port = free_ports().to_string();
     Fixture::of(
         command
@@ -290,7 +291,7 @@ fn a_kept_ensemble_that_advertises_its_client_addresses_gets_no_control_interfac
 fn a_server_that_is_killed_during_startup_fails_the_command() {
     // With a file size limit, the kernel kills the server when it creates its first log segment.
     let script = format!("ulimit -c 0; ulimit -f 100; exec \"$0\" {FLAGS} --servers 1");
-    let output = Command::new("sh").args(["-c", &script, BINARY]).output();
+    let output = isolated("sh").args(["-c", &script, BINARY]).output();
     let output = output.expect("it starts");
     assert!(said(&output, 1).contains("server 1"));
     assert!(output.stdout.is_empty());
@@ -302,7 +303,7 @@ fn a_server_restarts_after_the_binary_has_been_deleted() {
     let copy = directory.path().join("quorate");
     fs::hard_link(BINARY, &copy).expect("the same file system");
     let fixture = Fixture::of(
-        Command::new(&copy)
+        isolated(&copy)
             .args(FLAGS.split(' '))
             .args(["--servers", "1"]),
     );
@@ -418,6 +419,6 @@ fn invalid_control_requests_are_rejected_and_change_nothing() {
 #[test]
 fn there_is_no_control_interface_without_its_flag() {
     let flags = ["dev", "--servers", "1", "--client-port", "0", "--json"];
-    let fixture = Fixture::of(Command::new(BINARY).args(flags));
+    let fixture = Fixture::of(isolated(BINARY).args(flags));
     assert_eq!(fixture.description["control"], Value::Null);
 }

@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::environment::isolated;
 use crate::lone::wait;
 use crate::run::{assert_names, quorate, said, text, until};
 use crate::serve::Server;
@@ -218,7 +219,6 @@ fn missing_files_stop_only_a_server_whose_admin_port_requires_tls() {
 
 mod ci_tier {
     use std::path::Path;
-    use std::process::Command;
 
     use quorate_etcd::client::{Client, Code};
     use quorate_etcd::wire::{RangeRequest, RangeResponse};
@@ -226,7 +226,7 @@ mod ci_tier {
     use super::*;
 
     fn openssl(directory: &Path, words: &str) {
-        let mut command = Command::new("openssl");
+        let mut command = isolated("openssl");
         let output = command
             .args(words.split_whitespace())
             .current_dir(directory)
@@ -320,7 +320,7 @@ mod ci_tier {
             ),
             ("enable", "{}"),
         ] {
-            let mut curl = Command::new("curl");
+            let mut curl = isolated("curl");
             curl.args(
                 "--fail --noproxy * --cacert ours/ca.pem --cert b.crt --key b.key".split(' '),
             );

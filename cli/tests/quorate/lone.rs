@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use quorate_client::{AclEntry, Client, Stat};
 use quorate_ports::reserve_port;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::environment::isolated;
 use crate::run::until;
 
 /// Whose znodes nobody else may read.
@@ -59,7 +60,7 @@ impl Lone {
     }
 
     pub(crate) fn start(&mut self) {
-        let child = Command::new(&self.binary)
+        let child = isolated(&self.binary)
             .arg("serve")
             .arg(self.config())
             .stdout(Stdio::null())

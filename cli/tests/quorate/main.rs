@@ -9,9 +9,13 @@ mod cron;
 mod dev;
 mod ending;
 mod ensemble_of_one_machine;
+#[expect(unreachable_pub, reason = "the harness exports these functions")]
+#[path = "../../../tests/support/harness/environment.rs"]
+mod environment;
 mod etcd;
 mod fixture;
 mod https;
+mod isolation;
 mod lines;
 mod log_entries;
 mod log_file;

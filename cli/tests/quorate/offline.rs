@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 use quorate_checker::History;
 use quorate_checker::history::{LogCommand, Request};
@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::dev::free_ports;
+use crate::environment::isolated;
 use crate::lone::signal;
 use crate::run::assert_names;
 
@@ -25,7 +26,7 @@ struct Left {
 fn leave_behind(while_it_runs: impl FnOnce(&[PathBuf])) -> Left {
     let folder = TempDir::new().expect("a temporary directory");
     let ensemble = folder.path().join("ensemble");
-    let mut child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let mut child = isolated(env!("CARGO_BIN_EXE_quorate"))
         .args(["dev", "--client-port", &free_ports().to_string(), "--dir"])
         .arg(&ensemble)
         .stdout(Stdio::piped())
@@ -85,7 +86,7 @@ fn write(connect: &str) {
 }
 
 fn quorate(args: &[&str], folders: &[PathBuf]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
+    isolated(env!("CARGO_BIN_EXE_quorate"))
         .args(args)
         .args(folders)
         .output()
@@ -208,7 +209,7 @@ fn what_servers_leave_behind_can_be_checked_dumped_and_merged() {
 
 #[test]
 fn a_folder_that_is_not_there_is_named_in_one_line() {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let output = isolated(env!("CARGO_BIN_EXE_quorate"))
         .args(["check", "/nowhere/at/all"])
         .output()
         .expect("the binary runs");

@@ -1,16 +1,18 @@
 //! Runs the binary, and asks what it has said.
 
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+
+use crate::environment::isolated;
 
 pub(crate) fn quorate(arguments: &[&str]) -> Output {
     quorate_with(arguments, &[])
 }
 
 pub(crate) fn quorate_with(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
+    isolated(env!("CARGO_BIN_EXE_quorate"))
         .args(arguments)
         .envs(environment.iter().copied())
         .stdin(Stdio::null())
@@ -47,4 +49,12 @@ pub(crate) fn said(output: &Output, code: i32) -> String {
     let text = text.join("");
     assert_eq!(output.status.code(), Some(code), "{text}");
     text
+}
+
+/// Reads a page by its path in the repository. With `include_str!`, each edit of the page would rebuild the tests.
+pub(crate) fn document(path: &str) -> &'static str {
+    let path = format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(&path);
+    text.unwrap_or_else(|error| panic!("{path}: {error}"))
+        .leak()
 }

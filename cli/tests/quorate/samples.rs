@@ -6,12 +6,12 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use quorate_client::{AclEntry, Client, Perms, SessionTicket};
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::lone::{CREDENTIALS, Lone, tree, wait};
 use crate::sample_etcd::{Etcd, IN_LOG, IN_SNAPSHOT, Part};
 
@@ -114,7 +114,7 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
                 &format!("enforceQuota=true\n{etcd_line}"),
             );
             // A server loads only the newest snapshot; this loads each, and replays the log between them.
-            let checked = Command::new(env!("CARGO_BIN_EXE_quorate"))
+            let checked = isolated(env!("CARGO_BIN_EXE_quorate"))
                 .arg("check")
                 .arg(server.data())
                 .output();
@@ -125,7 +125,7 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
                 sample.display()
             );
             if is_recovered {
-                let done = Command::new(env!("CARGO_BIN_EXE_quorate"))
+                let done = isolated(env!("CARGO_BIN_EXE_quorate"))
                     .args(["recover", "--yes"])
                     .arg(server.data())
                     .status();

@@ -3,12 +3,13 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
-use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStderr, ExitStatus, Stdio};
 
 use quorate_ports::reserve_port;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::lone::{freeze, signal};
 use crate::run::{quorate, quorate_with, said, text, until};
 
@@ -31,7 +32,7 @@ impl Server {
 
     /// Any command that serves until it is stopped.
     pub(super) fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let mut child = isolated(env!("CARGO_BIN_EXE_quorate"))
             .args(arguments)
             .envs(environment.iter().copied())
             .stdin(Stdio::null())

@@ -2,10 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::lone::{Lone, wait};
 use crate::run::{assert_names, quorate, said, text};
 use crate::serve::Server;
@@ -45,7 +46,7 @@ fn a_stopped_server_is_emptied_restored_from_standard_input_and_its_old_data_kep
         &said(&quorate(&["snapshot", "list", text(&data)]), 0),
         &[text(&backup)],
     );
-    let mut restore = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut restore = isolated(env!("CARGO_BIN_EXE_quorate"));
     restore.args(["snapshot", "restore", "-", text(&data)]);
     said(
         &restore
@@ -146,7 +147,7 @@ fn a_restore_that_is_reading_standard_input_keeps_a_second_one_and_a_server_out(
     let directory = TempDir::new().expect("a directory");
     let data = directory.path();
     let restore = || {
-        let mut restore = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut restore = isolated(env!("CARGO_BIN_EXE_quorate"));
         restore.args(["snapshot", "restore", "-", text(data)]);
         restore
     };

@@ -3,13 +3,14 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::UNIX_EPOCH;
 
 use quorate_client::Client;
 use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::run::{assert_names, quorate, quorate_with, said, text, until};
 use crate::serve::Server;
 
@@ -45,7 +46,7 @@ fn end(server: Server) {
 }
 
 fn copy_folder(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-r").args([from, to]).status();
+    let copied = isolated("cp").arg("-r").args([from, to]).status();
     assert!(copied.expect("there is cp").success());
 }
 
@@ -459,7 +460,7 @@ mod ci_tier {
         end(server);
         // The second time there is something to be moved away.
         for _ in 0..2 {
-            let done = Command::new("strace")
+            let done = isolated("strace")
                 .args([
                     "-f",
                     "-y",
@@ -488,7 +489,7 @@ fn an_unusable_etcd_data_directory_is_not_served_as_an_empty_store() {
     fs::create_dir_all(member.join("snap")).expect("a folder");
     fs::write(member.join("snap/db"), "keys").expect("a file");
     for data in [folder.path(), &member] {
-        let mut server = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let mut server = isolated(env!("CARGO_BIN_EXE_quorate"))
             .args([
                 "serve",
                 "--stop-with-stdin",

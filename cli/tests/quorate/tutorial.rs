@@ -11,7 +11,6 @@
 //! - `interrupt`: presses Ctrl-C for the latest command that is still running. If a code block follows
 //!   directly, that command must first print its lines.
 
-use std::env;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -21,8 +20,9 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::dev::free_ports;
+use crate::environment::isolated;
+use crate::run::document;
 
-const PAGE: &str = include_str!("../../../docs/tutorial.md");
 /// The connect string and the leader's process id, as the page shows them.
 const SHOWN_SERVERS: &str = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183";
 const SHOWN_LEADER: &str = "4102";
@@ -40,7 +40,7 @@ struct Step {
 fn steps() -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let (mut mode, mut in_block) = ("", false);
-    for line in PAGE.lines() {
+    for line in document("docs/tutorial.md").lines() {
         let step = |mode, command| Step {
             mode,
             command,
@@ -96,7 +96,7 @@ impl Running {
 
     fn interrupt(mut self) {
         let kill = format!("kill -INT {}", self.child.id());
-        let sent = Command::new("sh").args(["-c", &kill]).status();
+        let sent = isolated("sh").args(["-c", &kill]).status();
         assert!(sent.expect("there is a shell").success());
         let status = poll("the exit", || self.child.try_wait().expect("our child"));
         assert_eq!(status.code(), Some(0));
@@ -135,15 +135,9 @@ impl Shell {
             Some(arguments) => format!("exec env --default-signal \"$0\" {arguments}"),
             None => line.to_owned(),
         };
-        let mut command = Command::new("sh");
+        let mut command = isolated("sh");
         command.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]);
-        for (name, _) in env::vars_os() {
-            if name.to_string_lossy().starts_with("QUORATE_") {
-                command.env_remove(name);
-            }
-        }
         command
-            .env("QUORATE_CONTEXTS", "/dev/null")
             .envs(self.exported.iter().cloned())
             .current_dir(self.directory.path())
             .stdin(Stdio::null());

@@ -11,6 +11,7 @@ use quorate_ports::reserve_port;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::run::{assert_names, quorate, said, text, until};
 
 /// A folder with the script and a configuration.
@@ -41,7 +42,7 @@ impl Installed {
     }
 
     fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(self.path("zkServer.sh"));
+        let mut command = isolated(self.path("zkServer.sh"));
         command
             .args(words)
             .env("ZOOCFGDIR", self.folder.path())
@@ -136,7 +137,7 @@ fn stop_ends_a_server_whose_binary_has_another_name() {
 
 /// Starts a server under another program name and writes its PID file, as an operator's own script would.
 fn start_renamed(installed: &Installed, zoo_cfg: &str) -> (Child, PathBuf) {
-    let server = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let server = isolated(env!("CARGO_BIN_EXE_quorate"))
         .arg0("quorate-1.2.3")
         .args(["serve", zoo_cfg])
         .current_dir(installed.folder.path())
@@ -189,7 +190,7 @@ fn stop_ends_apache_zookeeper_with_either_main_class() {
     for class in ["quorum.QuorumPeerMain", "ZooKeeperServerMain"] {
         let installed = Installed::new();
         // Only the command line matters. The shell waits until its input is closed.
-        let mut java = Command::new("sh")
+        let mut java = isolated("sh")
             .args([
                 "-c",
                 "read line",

@@ -6,6 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use quorate_client::blocking::Client;
+use quorate_tests::environment::isolated;
 use quorate_tests::process::{Finished, Signal, run, send_signal};
 use quorate_tests::server::quorate_binary;
 use quorate_tests::subjects::Server;
@@ -57,15 +58,8 @@ pub(crate) fn command_at(servers: &str, arguments: impl Into<Words>) -> Command 
 
 /// Any program that runs `quorate`.
 pub(crate) fn program(program: impl AsRef<OsStr>, servers: &str) -> Command {
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("QUORATE_") {
-            command.env_remove(name);
-        }
-    }
-    command
-        .env("QUORATE_SERVER", servers)
-        .env("QUORATE_CONTEXTS", "/dev/null");
+    let mut command = isolated(program);
+    command.env("QUORATE_SERVER", servers);
     command
 }
 

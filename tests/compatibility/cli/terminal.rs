@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use quorate_tests::environment::isolated;
 use quorate_tests::this_test::until;
 use tempfile::TempDir;
 
@@ -77,9 +78,9 @@ impl Terminal {
     }
 
     fn tmux(&self) -> Command {
-        let mut tmux = Command::new("tmux");
+        let mut tmux = isolated("tmux");
         let socket: &Path = self.folder.path();
-        tmux.arg("-S").arg(socket.join("tmux")).env_remove("TMUX");
+        tmux.arg("-S").arg(socket.join("tmux"));
         tmux
     }
 }

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use quorate_ports::reserve_port;
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::Process;
 use quorate_tests::this_test::{assert_has, number as variable};
@@ -25,7 +26,7 @@ pub(crate) struct Both {
 impl Both {
     pub(crate) fn start() -> Self {
         require(&[Need::Etcd]);
-        Self::with(Command::new("etcd"), ensemble(1))
+        Self::with(isolated("etcd"), ensemble(1))
     }
 
     /// `command` runs some version of etcd, and `ours` has not been started.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_tests::environment::isolated;
 use quorate_tests::http;
 use quorate_tests::process::{Finished, Process, run};
 use quorate_tests::server::quorate_binary;
@@ -16,7 +17,7 @@ use quorate_tests::etcd::{Gateway, base64, ensemble, started};
 
 fn command(at: &Gateway, words: &str) -> Command {
     // Under `nohup`, the command would inherit an ignored SIGHUP.
-    let mut command = Command::new("env");
+    let mut command = isolated("env");
     command
         .arg("--default-signal=HUP")
         .arg(quorate_binary().expect("it is built"))
@@ -188,7 +189,7 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
 fn the_rest_of_a_script_is_not_taken_for_a_value() {
     let ensemble = started(ensemble(1));
     let one = Gateway::of(&ensemble, 1);
-    let mut shell = Command::new(quorate_binary().unwrap());
+    let mut shell = isolated(quorate_binary().unwrap());
     shell.args(["shell", "--server", &ensemble.address(1).to_string()]);
     let script = format!(
         "kv put k --endpoint http://{}\ncreate /after\n",

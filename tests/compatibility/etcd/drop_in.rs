@@ -1,8 +1,8 @@
 //! `quorate etcd` in the place of etcd 3.7: its flags, its data directories, its member calls and its snapshots.
 
 use std::fs;
-use std::process::Command;
 
+use quorate_tests::environment::isolated;
 use quorate_tests::etcd::{base64, list};
 use quorate_tests::http;
 use quorate_tests::server::quorate_binary;
@@ -134,7 +134,7 @@ fn a_running_or_restarted_etcd_in_the_directory_stops_the_start() {
     );
     let data = a.path("data");
     let check = || {
-        Command::new(quorate_binary().unwrap())
+        isolated(quorate_binary().unwrap())
             .arg("check")
             .arg(&data)
             .output()

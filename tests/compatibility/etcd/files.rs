@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_etcd_files::{Error, Snapshot, StoppedMember};
 use quorate_ports::reserve_port;
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::{inheriting, isolated};
 use quorate_tests::etcd::{Gateway, base64, ensemble, revision, started};
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::{Finished, Process, run};
@@ -54,13 +55,13 @@ impl Release {
         require(&[Need::Etcd]);
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility/etcd/install-etcd");
         Self {
-            directory: succeed(Command::new(script)).stdout.trim().into(),
+            directory: succeed(inheriting(script)).stdout.trim().into(),
             offline_tool: "etcdutl",
         }
     }
 
     fn command(&self, program: &str, words: &str, dir: &Path) -> Command {
-        let mut command = Command::new(self.directory.join(program));
+        let mut command = isolated(self.directory.join(program));
         command.args(words.split(' ')).current_dir(dir);
         command
     }
@@ -181,7 +182,7 @@ fn a_killed_etcd_is_loaded_and_exported_to_the_other_release_without_loss() {
 }
 
 fn quorate(words: &str, dir: &Path) -> Finished {
-    let mut command = Command::new(quorate_binary().expect("it is built"));
+    let mut command = isolated(quorate_binary().expect("it is built"));
     command.args(words.split(' ')).current_dir(dir);
     run(command, "", Duration::from_secs(60)).expect("it exits")
 }

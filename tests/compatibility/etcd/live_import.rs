@@ -1,7 +1,6 @@
 //! `quorate import --from-etcd` from an etcd 3.7 that is in use.
 
-use std::process::Command;
-
+use quorate_tests::environment::isolated;
 use quorate_tests::etcd::{Gateway, base64, ensemble, number};
 use quorate_tests::process::Process;
 use quorate_tests::server::quorate_binary;
@@ -13,7 +12,7 @@ use super::beside_etcd::Both;
 use super::members::{contents, program};
 
 fn following(both: &Both, stop_command: &str) -> Process {
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.arg("import").args([
         format!("--from-etcd=http://{}", both.etcd.address),
         format!("--endpoint=http://{}", both.quorate.address),

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use quorate_ports::reserve_port;
+use quorate_tests::environment::{inheriting, isolated};
 use quorate_tests::etcd::{Gateway, base64};
 use quorate_tests::process::{Finished, Process, run, succeed};
 use quorate_tests::server::quorate_binary;
@@ -24,13 +25,13 @@ pub(crate) fn program(name: &str) -> Command {
             env!("CARGO_MANIFEST_DIR"),
             "/compatibility/etcd/install-etcd"
         );
-        succeed(&mut Command::new(script))
+        succeed(&mut inheriting(script))
             .expect("etcd is built")
             .stdout
             .trim()
             .into()
     });
-    Command::new(DIRECTORY.join(name))
+    isolated(DIRECTORY.join(name))
 }
 
 /// Runs one of those programs. `words` have spaces between them.
@@ -90,7 +91,7 @@ impl Member {
         let mut command = match kind {
             Kind::Etcd => program("etcd"),
             Kind::Quorate => {
-                let mut command = Command::new(quorate_binary().expect("it is built"));
+                let mut command = isolated(quorate_binary().expect("it is built"));
                 command.arg("etcd");
                 command
             }

@@ -6,10 +6,10 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
 use quorate_tests::client::{Connection, EPHEMERAL, create, get_data};
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::http::{self, Answer};
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::Process;
@@ -64,7 +64,7 @@ fn apache(folder: &Path, address: SocketAddr) -> Process {
     fs::write(folder.join("zoo.cfg"), text).unwrap();
     let jars = ["zookeeper", "slf4j-simple", "netty-codec", "netty-resolver"];
     let zookeeper = newer().unwrap_or_else(|| class_path(&jars));
-    let mut command = Command::new("java");
+    let mut command = isolated("java");
     command
         .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
         .arg(format!("{zookeeper}:{}", class_path(WEB)))

@@ -1,9 +1,9 @@
 //! kazoo's own tests, with three servers of Quorate where they start Java.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
+use quorate_tests::environment::inheriting;
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::run;
 use quorate_tests::server::quorate_binary;
@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 fn kazoos_own_tests_of_its_client_pass() {
     require(&[Need::Kazoo("2.11"), Need::PureSasl]);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility/kazoo/run");
-    let mut command = Command::new(script);
+    let mut command = inheriting(script);
     command
         .args(["-q", "--timeout", "120", "-k", SELECTED])
         .env("QUORATE_BIN", quorate_binary().unwrap());

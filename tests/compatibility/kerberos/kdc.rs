@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_client::KerberosLogin;
 use quorate_ports::reserve_address;
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::prerequisites::require_higher_tier;
 use quorate_tests::process::{Process, run, succeed};
 use quorate_tests::server::Product;
@@ -90,7 +91,7 @@ impl Kdc {
     }
 
     fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(program);
+        let mut command = isolated(program);
         self.configure(command.current_dir(self.directory.path()));
         command
     }

@@ -13,6 +13,7 @@ use quorate_kerberos::{Credentials, Initiator, Ticket, TicketError};
 use quorate_protocol::{ErrorCode, Request, request};
 use quorate_tests::client::Connection;
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::process::{Finished, run};
 use quorate_tests::server::{Product, quorate_binary};
 use quorate_tests::this_test::{assert_has, assert_names, until};
@@ -68,13 +69,8 @@ fn accepts(server: &Ensemble, token: &[u8]) -> bool {
 }
 
 fn quorate(words: &[&str], configure: impl FnOnce(&mut Command)) -> Finished {
-    let mut command = Command::new(quorate_binary().unwrap());
-    configure(
-        command
-            .env_clear()
-            .env("QUORATE_CONTEXTS", "/dev/null")
-            .args(words),
-    );
+    let mut command = isolated(quorate_binary().unwrap());
+    configure(command.args(words));
     run(command, "", LIMIT).unwrap()
 }
 
@@ -171,7 +167,7 @@ fn commands_find_the_cache_that_kinit_names_with_parameters() {
         command.env_remove("KRB5CCNAME");
         command.envs(env::var_os("USER").map(|user| ("USER", user)));
     };
-    let mut kinit = Command::new("kinit");
+    let mut kinit = isolated("kinit");
     configure(kinit.args(["-k", "-t", &kdc.path("alice.keytab"), "alice"]));
     assert!(run(kinit, "", LIMIT).unwrap().success);
     let server = started(kdc.server(Product::Quorate));

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::mpsc::Receiver;
 
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::inheriting;
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::succeed;
 use quorate_tests::program::{Program, java_program, python_program};
@@ -43,7 +44,7 @@ impl Holder {
     /// Logs in as `alice`, with the credential cache.
     fn kazoo(kdc: &Kdc, server: &Ensemble) -> Self {
         require(&[Need::Kazoo("2.11."), Need::PureSasl]);
-        succeed(Command::new("python3").args(["-c", "import kerberos"]))
+        succeed(inheriting("python3").args(["-c", "import kerberos"]))
             .expect("pip install kerberos");
         kdc.kinit("alice.keytab", "alice");
         let mut command = python_program("kerberos", "holder.py");

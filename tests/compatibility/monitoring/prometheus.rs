@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
 use quorate_ports::reserve_port;
+use quorate_tests::environment::isolated;
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::{Process, succeed};
 use quorate_tests::this_test::{say, until};
@@ -32,7 +32,7 @@ impl Prometheus {
         let file = folder.path().join("prometheus.yml");
         fs::write(&file, config).unwrap();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port()));
-        let mut command = Command::new("prometheus");
+        let mut command = isolated("prometheus");
         command
             .arg(format!("--config.file={}", file.display()))
             .arg(format!("--web.listen-address={address}"))
@@ -82,7 +82,7 @@ fn the_alerts_come_when_they_should() {
         ["check", "rules", "alerts.yml"],
         ["test", "rules", "alerts_test.yml"],
     ] {
-        let mut promtool = Command::new("promtool");
+        let mut promtool = isolated("promtool");
         succeed(
             promtool
                 .args(arguments)

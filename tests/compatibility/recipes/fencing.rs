@@ -2,24 +2,25 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use quorate_recipes::Mutex;
 use quorate_tests::client_scene::against_both_alone;
+use quorate_tests::environment::inheriting;
 use quorate_tests::prerequisites::require;
 use quorate_tests::process::succeed;
 use quorate_tests::server::class_path;
 use quorate_tests::subjects::Settings;
+use quorate_tests::this_test::document;
 
 use crate::recipes::theirs::{JARS, NEEDS};
 use crate::recipes::{in_line, soon};
 
-const MANUAL: &str = include_str!("../../../docs/recipes/fencing.md");
 const DRIVERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compatibility/recipes/fencing");
 const PATH: &str = "/lock";
 
 fn example(language: &str) -> &'static str {
-    let (_, rest) = MANUAL.split_once(&format!("```{language}\n")).unwrap();
+    let page = document("docs/recipes/fencing.md");
+    let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap();
     rest.split_once("```").unwrap().0
 }
 
@@ -41,7 +42,7 @@ fn build(directory: &Path) -> [Vec<String>; 3] {
         &["go", "build", "-o", "go-example", "."],
     ] {
         succeed(
-            Command::new(words[0])
+            inheriting(words[0])
                 .args(&words[1..])
                 .current_dir(directory),
         )
@@ -69,7 +70,7 @@ fn the_manuals_tokens_increase_across_languages() {
             let first = lock.acquire().await.unwrap();
             let second = tokio::spawn(lock.acquire().into_future());
             soon("the second", in_line(2, || lock.contenders())).await;
-            let mut command = Command::new(&words[0]);
+            let mut command = inheriting(&words[0]);
             command
                 .args(&words[1..])
                 .args([&scene.connect_string(), PATH])

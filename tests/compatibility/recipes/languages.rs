@@ -17,12 +17,12 @@ mod together;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, ClientBuilder};
 use quorate_tests::client_scene::{Scene, against_both_alone};
+use quorate_tests::environment::inheriting;
 use quorate_tests::prerequisites::{C_LOCK, Need, require};
 use quorate_tests::process::run;
 use quorate_tests::program::Program;
@@ -53,7 +53,7 @@ fn zoo_lock() -> &'static Path {
     LIBRARY.get_or_init(|| {
         let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join("libzoo_lock.so");
         let source = Path::new(C_LOCK);
-        let mut command = Command::new("cc");
+        let mut command = inheriting("cc");
         command
             .args(["-shared", "-fPIC", "-w", "-DTHREADED"])
             .arg("-I/usr/include/zookeeper")

@@ -3,13 +3,14 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_client::{Client, Reason};
 use quorate_recipes::{HeldBy, Lease, Mutex, Overrun, StopReason};
 use quorate_tests::client_scene::{Scene, against_both_alone};
+use quorate_tests::environment::inheriting;
 use quorate_tests::process::{Signal, send_signal};
 use quorate_tests::shim;
 use quorate_tests::subjects::Settings;
@@ -102,7 +103,7 @@ struct Holder {
 
 impl Holder {
     fn start(scene: &Scene, variables: &[(String, String)]) -> Self {
-        let mut command = Command::new(std::env::current_exe().unwrap());
+        let mut command = inheriting(std::env::current_exe().unwrap());
         command
             .args([
                 "--exact",

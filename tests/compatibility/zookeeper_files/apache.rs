@@ -4,12 +4,12 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_ports::reserve_port;
 use quorate_tests::ensemble::copy_folder;
+use quorate_tests::environment::isolated;
 use quorate_tests::prerequisites::{ZOOKEEPER, require};
 use quorate_tests::process::{Process, Signal};
 use quorate_tests::server::{class_path, four_letter_word};
@@ -103,7 +103,7 @@ impl Apache {
             self.settings
         );
         fs::write(self.folder.path().join("zoo.cfg"), text).unwrap();
-        let mut command = Command::new("java");
+        let mut command = isolated("java");
         command
             .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m"])
             // Nothing is to be deleted while a test looks on.

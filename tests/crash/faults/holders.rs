@@ -9,7 +9,6 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,6 +17,7 @@ use quorate_checker::history::{Grant, GuardedWrite};
 use quorate_client::{Client, Done, OnExpiry, Outcome, SessionId};
 use quorate_recipes::{Lease, Mutex};
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::inheriting;
 use quorate_tests::process::Process;
 use quorate_tests::recording::Clock;
 
@@ -51,7 +51,7 @@ impl Holder {
         let hosts: Vec<String> = ids
             .map(|id| ensemble.client_address(id).to_string())
             .collect();
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = inheriting(std::env::current_exe()?);
         command.arg("--holder").arg(&file).arg(hosts.join(","));
         command.args([number.to_string(), clock.begun_ns.to_string()]);
         // When a shell ends that began all this, the system hangs up on every group of processes that

@@ -3,13 +3,13 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::Request;
 use quorate_tests::client::{Connection, EPHEMERAL, PERSISTENT, create, exists, set_data};
 use quorate_tests::ensemble::PATIENCE;
+use quorate_tests::environment::isolated;
 use quorate_tests::process::succeed;
 use quorate_tests::scene::Scene;
 use quorate_tests::shim::{self, WallClock};
@@ -31,7 +31,7 @@ const CLOCK: &str = "/clock";
 /// The beginning of a line of a log that is written so far from now.
 fn log_time(ahead_ms: i64) -> String {
     let time = format!("@{}", (now_ms().cast_signed() + ahead_ms) / 1_000);
-    let date = succeed(Command::new("date").args(["--utc", "--date", &time, "+%FT%T"]));
+    let date = succeed(isolated("date").args(["--utc", "--date", &time, "+%FT%T"]));
     date.unwrap().stdout.trim().to_owned()
 }
 

@@ -5,12 +5,12 @@
 //! how soon. `QUORATE_WHOLE_MATRIX=1` runs all cells instead of one for each fault.
 
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorate_tests::certificates::Authority;
 use quorate_tests::client::{Connection, PERSISTENT, SEQUENTIAL, create, set_data};
 use quorate_tests::ensemble::{Ensemble, PATIENCE};
+use quorate_tests::environment::isolated;
 use quorate_tests::process::{Finished, run, succeed};
 use quorate_tests::scene::CUTS_LOG;
 use quorate_tests::server::quorate_binary;
@@ -65,7 +65,7 @@ fn small_log() -> Option<Ensemble> {
 }
 
 fn health(ensemble: &Ensemble) -> Finished {
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.args([
         "health",
         "--require-all",
@@ -131,7 +131,7 @@ impl Cell {
             Latent::NoDescriptors => {
                 for id in affected {
                     let pid = cell.ensemble.pid(*id).unwrap().to_string();
-                    succeed(Command::new("prlimit").args(["--pid", &pid, "--nofile=3:"])).unwrap();
+                    succeed(isolated("prlimit").args(["--pid", &pid, "--nofile=3:"])).unwrap();
                 }
             }
             Latent::ExpiredCertificate => clock.set_ahead_ms(2 * 86_400_000).unwrap(),
@@ -168,7 +168,7 @@ impl Cell {
             let accepted = |id| {
                 let port = format!("{}:2888", self.ensemble.address(id).ip());
                 let words = ["-Htn", "state", "established", "src", &port];
-                succeed(Command::new("ss").args(words))
+                succeed(isolated("ss").args(words))
                     .unwrap()
                     .stdout
                     .lines()

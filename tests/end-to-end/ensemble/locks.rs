@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_protocol::{AclEntry, Perms};
 use quorate_tests::client::{Connection, create, exists, set_acl};
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::process::{Finished, Signal, run, send_signal};
 use quorate_tests::proxy::Proxy;
 use quorate_tests::server::quorate_binary;
@@ -49,7 +50,7 @@ impl Scene {
     }
 
     fn command(&self, server: u64, words: &[&str]) -> Command {
-        let mut command = Command::new(quorate_binary().unwrap());
+        let mut command = isolated(quorate_binary().unwrap());
         let servers: Vec<_> = self
             .0
             .ids()

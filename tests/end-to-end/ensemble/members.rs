@@ -4,7 +4,6 @@
 //! test says so.
 
 use std::net::{SocketAddr, TcpListener};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::request::Reconfig;
@@ -13,6 +12,7 @@ use quorate_tests::client::{
     Connection, EPHEMERAL, Reply, authenticate, create, get_data, is_closed, set_data,
 };
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::process::Signal;
 use quorate_tests::server::Product;
 use quorate_tests::this_test::{assert_has, say, until};
@@ -40,7 +40,7 @@ fn ours(servers: u64) -> Option<Ensemble> {
 
 /// The exit code and the output of `quorate health` for all servers.
 pub(crate) fn health(ensemble: &Ensemble) -> (Option<i32>, String) {
-    let mut command = Command::new(quorate_tests::server::quorate_binary().unwrap());
+    let mut command = isolated(quorate_tests::server::quorate_binary().unwrap());
     command.args(["health", "--server", &ensemble.connect_string()]);
     let output = command.output().unwrap();
     (

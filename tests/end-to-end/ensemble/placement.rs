@@ -1,11 +1,11 @@
 //! Zones and leader priorities, and what `health`, `status` and the metrics report about disks and links.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
 use quorate_tests::client::{Connection, PERSISTENT, create, set_data};
 use quorate_tests::ensemble::{Ensemble, PATIENCE};
+use quorate_tests::environment::isolated;
 use quorate_tests::http;
 use quorate_tests::process::run;
 use quorate_tests::server::quorate_binary;
@@ -17,7 +17,7 @@ use crate::ensemble::health::{admin_address, with_admin_ports};
 /// Waits until the JSON output of `quorate VERB` is as expected.
 fn until_reported(ensemble: &Ensemble, verb: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
     until(|| {
-        let mut command = Command::new(quorate_binary().unwrap());
+        let mut command = isolated(quorate_binary().unwrap());
         command.args([verb, "-o", "json", "--server", &ensemble.connect_string()]);
         let output = run(command, "", PATIENCE).unwrap().stdout;
         let report = serde_json::from_str(&output).ok();

@@ -1,9 +1,9 @@
 //! `quorate quota` reports hard limits that some server would not enforce.
 
-use std::process::Command;
 use std::time::Duration;
 
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::process::run;
 use quorate_tests::server::quorate_binary;
 
@@ -12,7 +12,7 @@ use crate::ensemble::scene::ours;
 
 /// Runs a command that succeeds against server 1, and returns its standard error.
 fn warnings(ensemble: &Ensemble, words: &str) -> String {
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.args(words.split(' '));
     command.arg(format!("--server={}", ensemble.address(1)));
     let done = run(command, "", Duration::from_secs(60)).unwrap();

@@ -12,15 +12,15 @@ use quorate_protocol::{AclEntry, Id, Perms};
 use quorate_tests::client::{Connection, authenticate, set_acl};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::etcd::{Gateway, base64, ensemble, started};
-use quorate_tests::this_test::until;
+use quorate_tests::this_test::{document, until};
 use serde_json::json;
 
-const PAGE: &str = include_str!("README.md");
 const SESSION_MS: i32 = 600_000;
 
 /// Returns the cells of the table under a heading, without backticks.
 fn rows(heading: &str) -> Vec<Vec<String>> {
-    let (_, section) = PAGE.split_once(&format!("# {heading}\n")).unwrap();
+    let page = document("tests/end-to-end/entry_points/README.md");
+    let (_, section) = page.split_once(&format!("# {heading}\n")).unwrap();
     let lines = section.lines().skip_while(|line| !line.starts_with('|'));
     let lines = lines.take_while(|line| line.starts_with('|')).skip(2);
     let cells = |line: &str| {

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::thread;
 
+use quorate_tests::environment::isolated;
 use quorate_tests::http;
 use quorate_tests::this_test::{assert_has, assert_names, until};
 use serde_json::{Value, json};
@@ -277,8 +278,7 @@ fn a_restored_backup_has_the_keys_the_leases_of_no_lock_and_no_revision_that_was
     one.succeed("lock/lock", &json!({ "name": base64("door"), "lease": 1 }));
     one.succeed("kv/put", &json!({ "key": base64("event"), "lease": 2 }));
     let quorate = |ensemble: &quorate_tests::ensemble::Ensemble, words: &str| {
-        let mut command =
-            std::process::Command::new(quorate_tests::server::quorate_binary().unwrap());
+        let mut command = isolated(quorate_tests::server::quorate_binary().unwrap());
         command
             .args(words.split(' '))
             .current_dir(ensemble.folder(1));

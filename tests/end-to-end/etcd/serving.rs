@@ -1,12 +1,12 @@
 //! The etcd port admits clients when the ZooKeeper port does, and probes and commands report when it does not.
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_tests::client::Connection;
 use quorate_tests::ensemble::Ensemble;
+use quorate_tests::environment::isolated;
 use quorate_tests::etcd::{Gateway, base64, ensemble, started};
 use quorate_tests::http;
 use quorate_tests::process::run;
@@ -49,7 +49,7 @@ fn grpc(address: SocketAddr, method: &str, message: &[u8]) -> Result<bool, h2::E
 
 /// Runs a client command against the ZooKeeper ports, and returns its exit code and its JSON output.
 fn quorate(ensemble: &Ensemble, words: &str) -> (Option<i32>, Value) {
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.args(words.split(' '));
     command.args(["-o", "json", "--server", &ensemble.connect_string()]);
     let done = run(command, "", Duration::from_secs(60)).unwrap();
@@ -136,7 +136,7 @@ fn a_drain_waits_for_etcd_clients_and_shows_in_status_and_health() {
     assert_eq!(conditions(&ensemble), expected.collect::<Vec<_>>());
     assert_eq!(quorate(&ensemble, "health").0, Some(0));
     assert_eq!(quorate(&ensemble, "health --require-all").0, Some(1));
-    let mut command = Command::new(quorate_binary().unwrap());
+    let mut command = isolated(quorate_binary().unwrap());
     command.args([
         "health",
         "-o",

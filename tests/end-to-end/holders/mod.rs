@@ -16,15 +16,16 @@ use std::time::Duration;
 use quorate_client::Client;
 use quorate_recipes::{Election, Mutex};
 use quorate_testing::Ensemble;
+use quorate_tests::environment::{inheriting, isolated};
 use quorate_tests::process::{Process, Signal};
 use quorate_tests::proxy::Proxy;
 use quorate_tests::server::quorate_binary;
+use quorate_tests::this_test::document;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-const OUTCOMES: &str = include_str!("outcomes.md");
 const TEST: &str = "holders::every_way_to_work_and_to_lose_a_lock_has_the_documented_outcome";
 /// Holds the [`Cell`] that a child process plays.
 const CELL_VARIABLE: &str = "QUORATE_TEST_CELL";
@@ -103,7 +104,8 @@ struct Cell {
 
 /// Returns the cells of the table below `heading`, with their documented outcomes.
 fn documented(heading: &str) -> Vec<(Work, Loss, &'static str)> {
-    let lines = OUTCOMES.split_once(heading).unwrap().1.lines();
+    let page = document("tests/end-to-end/holders/outcomes.md");
+    let lines = page.split_once(heading).unwrap().1.lines();
     let lines = lines.skip_while(|line| !line.starts_with('|'));
     let mut rows = lines.take_while(|line| line.starts_with('|')).map(|line| {
         let cells = line.trim_matches('|').split('|');
@@ -177,7 +179,7 @@ fn every_way_to_work_and_to_lose_a_lock_has_the_documented_outcome() {
 
 /// This test in a process of its own, playing `cell`.
 fn this_test(cell: &Cell) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = inheriting(std::env::current_exe().unwrap());
     command.args(["--exact", TEST, "--nocapture"]);
     command.env(CELL_VARIABLE, serde_json::to_string(cell).unwrap());
     command
@@ -194,7 +196,7 @@ fn start_holder(cell: &Cell) -> Process {
     let mut command = this_test(cell);
     if cell.work == Work::Command {
         let (work, is_leader) = (subprocess(cell), cell.loss == Loss::StepDown);
-        command = Command::new(quorate_binary().unwrap());
+        command = isolated(quorate_binary().unwrap());
         command
             .envs(work.get_envs().map(|(name, value)| (name, value.unwrap())))
             .env("QUORATE_SERVER", &cell.server)

@@ -9,7 +9,6 @@ use std::fs::File;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::process::Command;
 use std::time::Duration;
 
 use quorate_client::Client;
@@ -17,6 +16,7 @@ use quorate_recipes::{
     CancellationToken, Election, Error, Every, Mutex, Overrun, PeriodicJob, Timing,
 };
 use quorate_testing::Ensemble;
+use quorate_tests::environment::inheriting;
 use quorate_tests::process::{Process, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
@@ -290,7 +290,7 @@ fn play(program: Program) -> ! {
 
 async fn check(program: Program, client: Client) {
     let Program { form, path, .. } = &program;
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = inheriting(std::env::current_exe().unwrap());
     command.args(["--exact", TEST, "--nocapture"]);
     command.env(PROGRAM_VARIABLE, serde_json::to_string(&program).unwrap());
     let file = |name| program.directory.join(name);

@@ -2,7 +2,6 @@
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 
 use quorate_tests::cgroup::Cgroup;
 use quorate_tests::client::{
@@ -10,6 +9,7 @@ use quorate_tests::client::{
     get_data, set_data,
 };
 use quorate_tests::ensemble::PATIENCE;
+use quorate_tests::environment::isolated;
 use quorate_tests::process::{Finished, run};
 use quorate_tests::server::quorate_binary;
 use quorate_tests::this_test::{assert_has, until};
@@ -109,7 +109,7 @@ impl Contained {
     /// Runs a command as the superuser, against server `id` and in its directory.
     pub(super) fn run(&self, id: u64, cgroup: Option<&Cgroup>, line: &str) -> Finished {
         let wrapper = cgroup.map_or(vec!["env".to_owned()], Cgroup::wrapper);
-        let mut command = Command::new(&wrapper[0]);
+        let mut command = isolated(&wrapper[0]);
         command.args(&wrapper[1..]).arg(quorate_binary().unwrap());
         command.args(line.split(' '));
         command.args(["--auth", &format!("digest:{SUPERUSER}")]);

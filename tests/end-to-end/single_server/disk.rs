@@ -4,7 +4,6 @@
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use quorate_protocol::Request;
 use quorate_tests::client::{Connection, EPHEMERAL, create, get_data, set_data};
 use quorate_tests::disk::SmallDisk;
 use quorate_tests::ensemble::Launch;
+use quorate_tests::environment::isolated;
 use quorate_tests::loop_disk::{FileSystem, LoopDisk};
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::scene::Scene;
@@ -302,7 +302,7 @@ fn history_and_an_archive_on_the_data_disk_shrink_oldest_first_and_no_write_fail
             );
         }
         let export = |zxid: i64| {
-            let mut export = Command::new(node.command().get_program());
+            let mut export = isolated(node.command().get_program());
             export.arg("export").arg(source);
             export.args(["--format", "jsonl", "--before", &zxid.to_string()]);
             export.output().unwrap().status.code()

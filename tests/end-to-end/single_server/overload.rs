@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,6 +10,7 @@ use quorate_tests::client::{
     Connection, EPHEMERAL, Message, Reply, SEQUENTIAL, add_watch, create, exists, get_children,
     get_data, set_data,
 };
+use quorate_tests::environment::isolated;
 use quorate_tests::process::succeed;
 use quorate_tests::this_test::until;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
@@ -353,7 +353,7 @@ fn write_much(client: &mut Connection) {
 fn a_log_that_nobody_reads_does_not_stop_the_server() {
     let mut node = Node::new();
     let pipe = node.folder().join("log-pipe");
-    succeed(Command::new("mkfifo").arg(&pipe)).unwrap();
+    succeed(isolated("mkfifo").arg(&pipe)).unwrap();
     // Open at both ends, so that nobody waits for the other side, and never read.
     let mut both_ends = File::options();
     let unread = both_ends.read(true).write(true).open(&pipe).unwrap();

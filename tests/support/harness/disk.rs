@@ -6,10 +6,10 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::prerequisites::{Need, require};
 use crate::process::succeed;
 
@@ -25,7 +25,7 @@ impl SmallDisk {
         require(&[Need::Mounts]);
         let folder = tempfile::Builder::new().prefix("quorate-disk-").tempdir();
         let folder = folder.unwrap_or_else(|error| panic!("no folder for a small disk: {error}"));
-        let mut mount = Command::new("mount");
+        let mut mount = isolated("mount");
         mount.args(["-t", "tmpfs", "-o", &format!("size={mib}m")]);
         let mounted = succeed(mount.arg("quorate-test").arg(folder.path()));
         mounted.unwrap_or_else(|error| panic!("cannot mount a tmpfs; run as root: {error}"));
@@ -55,14 +55,14 @@ impl SmallDisk {
     /// Makes it larger, or smaller.
     pub fn resize(&self, mib: u32) -> io::Result<()> {
         let size = format!("remount,size={mib}m");
-        succeed(Command::new("mount").args(["-o", &size]).arg(self.folder())).map(drop)
+        succeed(isolated("mount").args(["-o", &size]).arg(self.folder())).map(drop)
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // Lazily: a server that is still running must not keep it for ever.
-        let _ = succeed(Command::new("umount").arg("-l").arg(self.folder()));
+        let _ = succeed(isolated("umount").arg("-l").arg(self.folder()));
     }
 }
 

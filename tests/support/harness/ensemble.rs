@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use quorate_ports::reserve_address;
 use tempfile::TempDir;
 
+use crate::environment::isolated;
 use crate::faults::Network;
 use crate::prerequisites::{Need, require};
 use crate::process::{Finished, POLL, Process, Signal, die_with_this_process, run, succeed};
@@ -362,8 +363,8 @@ impl Ensemble {
         let (product, launch) = (self.server(id).product, &self.server(id).launch);
         let mut program = match (product, &launch.program) {
             (Product::ApacheZookeeper, _) => apache_zookeeper_command(),
-            (Product::Quorate, Some(program)) => Command::new(program),
-            (Product::Quorate, None) => Command::new(quorate_binary()?),
+            (Product::Quorate, Some(program)) => isolated(program),
+            (Product::Quorate, None) => isolated(quorate_binary()?),
         };
         match product {
             Product::ApacheZookeeper => program.arg("zoo.cfg"),
@@ -377,7 +378,7 @@ impl Ensemble {
         let mut command = match &self.network {
             Some(network) => network.command(id),
             None => {
-                let mut command = Command::new(words.next().expect("there is a program"));
+                let mut command = isolated(words.next().expect("there is a program"));
                 die_with_this_process(&mut command);
                 command
             }
@@ -649,7 +650,7 @@ impl Ensemble {
         let words = format!(
             "-f -qq -o /dev/null -e trace=fdatasync,fsync -e inject=fdatasync,fsync:{how} -p {pid}"
         );
-        let mut strace = Command::new("strace");
+        let mut strace = isolated("strace");
         strace.args(words.split(' '));
         let log = self.folder(id).join("strace.log");
         let mut tracer = Process::start("strace", strace, &log).ok()?;
@@ -664,7 +665,7 @@ impl Ensemble {
 
     /// What an operator's command says of `id`: `quorate VERB zoo.cfg`, and more words.
     pub fn quorate(&self, id: u64, verb: &str, more: &[&str]) -> io::Result<Finished> {
-        let mut command = Command::new(quorate_binary()?);
+        let mut command = isolated(quorate_binary()?);
         command.args([verb, "zoo.cfg"]).args(more);
         command.current_dir(self.folder(id));
         run(command, "", PATIENCE)
@@ -702,5 +703,5 @@ pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     }
     let parent = to.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(parent)?;
-    succeed(Command::new("cp").arg("-r").arg(from).arg(to)).map(drop)
+    succeed(isolated("cp").arg("-r").arg(from).arg(to)).map(drop)
 }

@@ -2,10 +2,10 @@
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 
 use crate::ensemble::Ensemble;
+use crate::environment::isolated;
 use crate::http;
 use crate::prerequisites::{Need, require};
 use crate::process::{Finished, run};
@@ -164,7 +164,7 @@ impl Gateway {
     /// `words` have spaces between them.
     pub fn etcdctl(&self, words: &str, input: &str) -> Finished {
         require(&[Need::Etcd]);
-        let mut command = Command::new("etcdctl");
+        let mut command = isolated("etcdctl");
         if !words.contains("--endpoints") {
             command.arg(format!("--endpoints=http://{}", self.address));
         }

@@ -13,6 +13,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use crate::environment::{inheriting, isolated};
 use crate::prerequisites::require_higher_tier;
 use crate::process::{run, succeed};
 use crate::server::quorate_binary;
@@ -21,6 +22,8 @@ use crate::server::quorate_binary;
 const INSIDE: &str = "QUORATE_TEST_IS_IN_ITS_NETWORK";
 /// Any test with faults; a second run of a test has no other limit.
 const TEST_LIMIT: Duration = Duration::from_secs(3_600);
+/// Makes `setpriv` run a command that is killed when the thread that started it ends.
+const DIE_WITH_PARENT: [&str; 3] = ["--pdeathsig", "KILL", "--"];
 /// In the place of a server: all clients that use [`Network::client_address`].
 pub const CLIENTS: u64 = 0;
 
@@ -89,16 +92,10 @@ pub fn enter(servers: u64) -> io::Result<Option<Network>> {
 /// A command that runs its arguments as if on a machine of their own, and ends with this process.
 pub fn in_own_namespaces() -> Command {
     require_higher_tier("root and namespaces");
-    let mut command = dying_with_its_parent();
+    let mut command = inheriting("setpriv");
+    command.args(DIE_WITH_PARENT);
     command.args(["unshare", "--net", "--mount", "--pid", "--mount-proc"]);
     command.args(["--fork", "--kill-child", "--propagation", "private", "--"]);
-    command
-}
-
-/// What is in front of a command that is to be killed when the thread that starts it ends.
-fn dying_with_its_parent() -> Command {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "--"]);
     command
 }
 
@@ -216,7 +213,8 @@ impl Network {
 
     /// A command that runs its arguments where `server` is.
     pub fn command(&self, server: u64) -> Command {
-        let mut command = dying_with_its_parent();
+        let mut command = isolated("setpriv");
+        command.args(DIE_WITH_PARENT);
         command.args(["nsenter", &format!("--net=/run/netns/s{server}"), "--"]);
         command
     }
@@ -238,5 +236,5 @@ impl Network {
 }
 
 fn shell(script: &str) -> io::Result<()> {
-    succeed(Command::new("sh").args(["-ec", script])).map(drop)
+    succeed(isolated("sh").args(["-ec", script])).map(drop)
 }

@@ -13,6 +13,7 @@ pub mod client;
 pub mod client_scene;
 pub mod disk;
 pub mod ensemble;
+pub mod environment;
 pub mod etcd;
 pub mod faults;
 pub mod http;

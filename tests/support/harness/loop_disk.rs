@@ -8,9 +8,9 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread;
 
+use crate::environment::isolated;
 use crate::prerequisites::{Need, require};
 use crate::process::{POLL, succeed};
 use crate::{disk, shim};
@@ -48,7 +48,7 @@ impl FileSystem {
             Self::Btrfs => "btrfs-progs",
         };
         let program = self.program();
-        succeed(Command::new(program).arg("-V"))
+        succeed(isolated(program).arg("-V"))
             .map(drop)
             .map_err(|error| {
                 io::Error::other(format!(
@@ -100,7 +100,7 @@ impl LoopDisk {
             FileSystem::Ext4 => &["-q", "-F", "-m", "0"],
             FileSystem::Xfs | FileSystem::Btrfs => &["-q", "-f"],
         };
-        succeed(Command::new(kind.program()).args(flags).arg(&disk.image))?;
+        succeed(isolated(kind.program()).args(flags).arg(&disk.image))?;
         disk.attach().map_err(|error| {
             let needs = format!("loop devices and a kernel with {kind:?}");
             io::Error::other(format!(
@@ -111,7 +111,7 @@ impl LoopDisk {
     }
 
     fn attach(&self) -> io::Result<()> {
-        let mut mount = Command::new("mount");
+        let mut mount = isolated("mount");
         mount.args(["-o", "loop"]).arg(&self.image);
         succeed(mount.arg(&self.folder)).map(drop)
     }
@@ -129,14 +129,14 @@ impl LoopDisk {
     /// From now on every write fails, and what was not synced is gone after
     /// [`LoopDisk::restore_power`].
     pub fn cut_power(&self) -> io::Result<()> {
-        succeed(Command::new(&self.power_cutter).arg(&self.folder)).map(drop)
+        succeed(isolated(&self.power_cutter).arg(&self.folder)).map(drop)
     }
 
     /// Mounts it again. No process may have a file of it open.
     pub fn restore_power(&self) -> io::Result<()> {
         let mut attempts = 0;
         loop {
-            match succeed(Command::new("umount").arg(&self.folder)) {
+            match succeed(isolated("umount").arg(&self.folder)) {
                 Ok(_) => return self.attach(),
                 Err(error) if attempts == UNMOUNT_ATTEMPTS => return Err(error),
                 Err(_) => attempts += 1,
@@ -159,7 +159,7 @@ impl LoopDisk {
 impl Drop for LoopDisk {
     fn drop(&mut self) {
         // Lazily: a server that is still running must not keep it for ever.
-        let _ = succeed(Command::new("umount").arg("-l").arg(&self.folder));
+        let _ = succeed(isolated("umount").arg("-l").arg(&self.folder));
         let _ = fs::remove_file(&self.image);
     }
 }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Mutex;
 
+use crate::environment::{inheriting, isolated};
 use crate::lock;
 use crate::process::succeed;
 use crate::server::DEBIAN_JARS;
@@ -135,7 +135,11 @@ fn probe(line: &'static str, remedy: &str) -> Result<String, String> {
     static RESULTS: Mutex<BTreeMap<&str, Result<String, String>>> = Mutex::new(BTreeMap::new());
     let run = || {
         let mut words = line.split(' ');
-        let done = succeed(Command::new(words.next().unwrap_or_default()).args(words));
+        let mut command = match words.next().unwrap_or_default() {
+            program @ ("python3" | "javac") => inheriting(program),
+            program => isolated(program),
+        };
+        let done = succeed(command.args(words));
         done.map(|done| done.stdout).map_err(|it| it.to_string())
     };
     let result = lock(&RESULTS).entry(line).or_insert_with(run).clone();

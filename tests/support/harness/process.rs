@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, kill_process};
 
+use crate::environment::isolated;
+
 pub use rustix::process::Signal;
 
 /// How much of a log is shown when a test fails: enough for a Java stack trace or two.
@@ -110,7 +112,7 @@ pub(crate) fn die_with_this_process(command: &mut Command) {
     // The kernel sends SIGHUP to a group that is orphaned while one of its members is stopped.
     const SCRIPT: &str = "trap '' HUP; read -r _; kill -s KILL -- -$$";
     static WATCHDOG: LazyLock<Child> = LazyLock::new(|| {
-        let mut shell = Command::new("sh");
+        let mut shell = isolated("sh");
         shell.args(["-c", SCRIPT]).process_group(0);
         shell.stdin(Stdio::piped());
         shell.stdout(Stdio::null()).stderr(Stdio::null());

@@ -13,6 +13,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
+use crate::environment::{inheriting, isolated};
 use crate::lock;
 use crate::process::{Process, Signal, succeed};
 use crate::server::class_path;
@@ -30,7 +31,7 @@ pub fn java_program(folder: &str, jars: &[&str], main: &str) -> Command {
         done.unwrap_or_else(|error| panic!("the programs do not compile: {error}"));
         compiled.insert(folder.to_owned());
     }
-    let mut command = Command::new("java");
+    let mut command = isolated("java");
     command
         .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx256m"])
         .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
@@ -42,7 +43,7 @@ pub fn java_program(folder: &str, jars: &[&str], main: &str) -> Command {
 
 fn compile(sources: &Path, jars: &[&str], classes: &Path) -> io::Result<()> {
     fs::create_dir_all(classes)?;
-    let mut javac = Command::new("javac");
+    let mut javac = inheriting("javac");
     // The optimizing compiler would take more CPU time than the compilation itself.
     javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1"]);
     javac.args(["-nowarn", "-cp", &class_path(jars), "-d"]);
@@ -55,7 +56,7 @@ fn compile(sources: &Path, jars: &[&str], classes: &Path) -> io::Result<()> {
 
 /// The command that runs a script of `tests/compatibility/<folder>/python`; it still lacks its arguments.
 pub fn python_program(folder: &str, script: &str) -> Command {
-    let mut command = Command::new("python3");
+    let mut command = inheriting("python3");
     command
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .arg(Path::new(SUITES).join(folder).join("python").join(script));

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use crate::environment::isolated;
+
 /// Where Debian puts the jars of the packages `zookeeper` and `libcurator-recipes-java`.
 pub const DEBIAN_JARS: &str = "/usr/share/java";
 
@@ -57,7 +59,7 @@ pub(crate) fn apache_zookeeper_command() -> Command {
 /// A JVM tuned to start fast, with the named jars of Debian on its class path (their manifests name
 /// the jars they need in turn).
 pub fn java(jars: &[&str]) -> Command {
-    let mut command = Command::new("java");
+    let mut command = isolated("java");
     command
         .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"])
         .arg(class_path(jars));
@@ -94,18 +96,18 @@ pub fn quorate_binary() -> io::Result<PathBuf> {
 /// Whether this Quorate is of `a3b6c78`. That one votes as soon as it comes, and comes back without its data only if
 /// it is started with `--rejoin`.
 pub fn is_first_release(binary: &Path) -> io::Result<bool> {
-    let help = crate::process::succeed(Command::new(binary).args(["serve", "--help"]))?;
+    let help = crate::process::succeed(isolated(binary).args(["serve", "--help"]))?;
     Ok(help.stdout.contains("Be taken in again as a new server"))
 }
 
 /// Returns true if this Quorate has the etcd API and extended writes, which were released together in `24363aa`.
 pub fn has_etcd_and_extensions(binary: &Path) -> io::Result<bool> {
-    let help = crate::process::succeed(Command::new(binary).args(["serve", "--help"]))?;
+    let help = crate::process::succeed(isolated(binary).args(["serve", "--help"]))?;
     Ok(help.stdout.contains("--etcd-port"))
 }
 
 /// Returns true if this Quorate can raise a znode's counter in one write, which releases before 0.3.0 cannot.
 pub fn raises_counters(binary: &Path) -> io::Result<bool> {
-    let version = crate::process::succeed(Command::new(binary).arg("--version"))?.stdout;
+    let version = crate::process::succeed(isolated(binary).arg("--version"))?.stdout;
     Ok(!version.starts_with("quorate 0.1.") && !version.starts_with("quorate 0.2."))
 }

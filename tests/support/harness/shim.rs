@@ -6,8 +6,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use crate::environment::inheriting;
 use crate::process::succeed;
 
 /// Builds the library that makes writes short and clocks jump.
@@ -22,7 +22,7 @@ pub(crate) fn compile(source: &str, flags: &[&str], to: &Path) -> io::Result<()>
     let source = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("support/harness")
         .join(source);
-    let mut cc = Command::new("cc");
+    let mut cc = inheriting("cc");
     succeed(cc.arg(source).arg("-O1").args(flags).arg("-o").arg(to))
         .map(drop)
         .map_err(|error| {

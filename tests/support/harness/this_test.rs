@@ -80,3 +80,11 @@ pub fn seed() -> u64 {
     say(&format!("QUORATE_SEED={seed}"));
     seed
 }
+
+/// Reads a page by its path in the repository. With `include_str!`, each edit of the page would rebuild the tests.
+pub fn document(path: &str) -> &'static str {
+    let path = format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(&path);
+    text.unwrap_or_else(|error| panic!("{path}: {error}"))
+        .leak()
+}

@@ -4,7 +4,7 @@
 //! back one write while the test disturbs it. `QUORATE_SEED` and `QUORATE_ROUNDS` choose other runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
@@ -33,6 +33,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
 use super::{call, differences};
+use crate::environment::isolated;
 use crate::run::{assert_names, said, text};
 
 const SUPER: &str = "super:secret";
@@ -360,7 +361,7 @@ impl Round {
     ) -> (Output, bool) {
         let (sprung, held) = oneshot::channel();
         *self.trap.lock() = Some(Trap { skipped, sprung });
-        let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let child = isolated(env!("CARGO_BIN_EXE_quorate"))
             .args(["undo", self.top(), "--from", text(self.folder.path())])
             .args(["--server", &self.proxy, "--endpoint", &self.proxy])
             .args(format!("--yes -o json --timeout 60s {flags}").split_whitespace())

@@ -3,9 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use super::*;
+use crate::environment::isolated;
 
 const ROOT: &str = "--auth digest:root:secret";
 const ARCHIVE: &str = "quorate.archiveDir=$/archive\nquorate.archiveIntervalMs=100\n";
@@ -221,7 +222,7 @@ fn peak_kib(megabytes: usize) -> u64 {
     scene.out("rm -r -y /app", 0);
     scene.flood("/flood", megabytes / 2);
     let moment = scene.deleted_at("/app", "$/zoo.cfg");
-    let mut undo = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let mut undo = isolated(env!("CARGO_BIN_EXE_quorate"))
         .args([
             "undo",
             "/app",

@@ -2,12 +2,12 @@
 //! operators have for it.
 
 use std::io::{self, Cursor};
-use std::process::Command;
 
 use quorate_checker::History;
 use quorate_checker::history::Log;
 
 use crate::ensemble::Ensemble;
+use crate::environment::isolated;
 use crate::process::{Finished, succeed};
 use crate::server::quorate_binary;
 
@@ -61,5 +61,5 @@ fn quorate(words: &str, ensemble: &Ensemble, ids: &[u64]) -> io::Result<Finished
         None => quorate_binary()?,
     };
     let folders = ids.iter().map(|id| ensemble.data_dir(*id));
-    succeed(Command::new(program).args(words.split(' ')).args(folders))
+    succeed(isolated(program).args(words.split(' ')).args(folders))
 }
