@@ -1,33 +1,40 @@
 //! Tells the binary which commit it is made of, and of when that is.
 //!
 //! A packed crate says so itself, a working tree by git, and whoever builds an archive may by the variable
-//! `QUORATE_COMMIT`. Where nobody knows, nothing is said. Builds of one commit are the same.
+//! `QUORATE_COMMIT`. Where nobody knows, nothing is said. Fresh builds of one commit are the same.
+//!
+//! Each run of this script recompiles the CLI, so it runs only when a source file changes. After a commit that changes
+//! none, the binary still names the earlier commit, which has the same sources.
 
 use std::path::Path;
 use std::process::Command;
 
 /// Digits that tell all commits of this project apart.
 const DIGITS: usize = 10;
-/// What the binary is made of, from here. A test compares it with what Cargo says.
-const SOURCES: [&str; 18] = [
-    "../Cargo.lock",
-    "../Cargo.toml",
-    "src",
-    "allocator/src",
-    "build.rs",
-    "../certificates/src",
-    "../client/src",
-    "../console/assets",
-    "../console/src",
-    "../protocol/src",
-    "../recipes/src",
-    "../server/src",
-    "../etcd/src",
-    "../etcd-files/src",
-    "../kerberos/src",
-    "../state/src",
-    "../testing/src",
-    "../zookeeper-files/src",
+/// The directories of the binary's crates. A test compares them with Cargo's dependency tree.
+const CRATES: [&str; 14] = [
+    "certificates",
+    "cli",
+    "cli/allocator",
+    "client",
+    "console",
+    "etcd",
+    "etcd-files",
+    "kerberos",
+    "protocol",
+    "recipes",
+    "server",
+    "state",
+    "testing",
+    "zookeeper-files",
+];
+/// The sources within each crate.
+const CRATE_SOURCES: [&str; 4] = ["Cargo.toml", "build.rs", "src", "assets"];
+const WORKSPACE_SOURCES: [&str; 4] = [
+    ".cargo/config.toml",
+    "Cargo.lock",
+    "Cargo.toml",
+    "rust-toolchain.toml",
 ];
 /// Written by `cargo package`.
 const PACKED: &str = ".cargo_vcs_info.json";
@@ -77,16 +84,33 @@ fn packed() -> Option<String> {
 
 fn checked_out() -> Option<String> {
     is_ours()?;
-    // Each commit and checkout adds a line to it. A file that is missing would have this run at every build.
-    let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
-    for path in SOURCES.into_iter().chain([&*moves]) {
-        if Path::new(path).exists() {
-            println!("cargo::rerun-if-changed={path}");
-        }
+    // Cargo would also watch the documents in a directory. A new module has no effect until a watched file declares it.
+    let files = git_on_sources("ls-files -z --cached --others --exclude-standard")?;
+    files.split_terminator('\0').for_each(watch);
+    let is_changed = !git_on_sources("status --porcelain --untracked-files=all")?.is_empty();
+    if is_changed {
+        // Committing the changes touches no source file, but adds a line to the reflog.
+        watch(&git(&["rev-parse", "--git-path", "logs/HEAD"])?);
     }
-    let mut changes = vec!["status", "--porcelain", "--"];
-    changes.extend(SOURCES);
-    named(&git(&["rev-parse", "HEAD"])?, !git(&changes)?.is_empty())
+    named(&git(&["rev-parse", "HEAD"])?, is_changed)
+}
+
+fn watch(path: &str) {
+    // A missing file would make every build run this script.
+    if Path::new(path).exists() {
+        println!("cargo::rerun-if-changed={path}");
+    }
+}
+
+fn git_on_sources(command: &str) -> Option<String> {
+    let mut sources = Vec::from(WORKSPACE_SOURCES.map(|path| format!(":/{path}")));
+    for directory in CRATES {
+        sources.extend(CRATE_SOURCES.map(|path| format!(":/{directory}/{path}")));
+    }
+    let mut arguments: Vec<&str> = command.split(' ').collect();
+    arguments.extend(["--", ":(top,exclude)*.md"]);
+    arguments.extend(sources.iter().map(String::as_str));
+    git(&arguments)
 }
 
 fn named(hash: &str, is_changed: bool) -> Option<String> {

@@ -114,13 +114,99 @@ fn the_commit_of_the_binary_is_that_of_all_its_crates() {
     assert!(folders.len() > 6, "{tree}");
     let script = read("cli/build.rs");
     for folder in folders {
-        let folder = folder
-            .strip_prefix("cli/")
-            .map_or(format!("../{folder}"), str::to_owned);
-        let is_named = ["/src", ""]
-            .iter()
-            .any(|end| script.contains(&format!("\"{folder}{end}\"")))
-            || folder == "../cli";
+        let is_named = script.contains(&format!("\"{folder}\","));
         assert!(is_named, "{folder} is missing in cli/build.rs");
+    }
+}
+
+mod ci_tier {
+    use quorate_tests::environment::{inheriting, isolated};
+    use quorate_tests::process::succeed;
+    use tempfile::TempDir;
+
+    use super::{fs, read};
+
+    /// A repository with the real build script, and a binary that prints its commit.
+    struct Repository(TempDir);
+
+    impl Repository {
+        fn new() -> Self {
+            let repository = Self(TempDir::new().unwrap());
+            let package = "[package]\nname = 'cli'\nedition = '2024'";
+            let main = r#"fn main() { print!(env!("QUORATE_COMMIT")) }"#;
+            repository.write("Cargo.toml", "[workspace]\nmembers = ['cli']");
+            repository.write("cli/Cargo.toml", package);
+            repository.write("cli/build.rs", &read("cli/build.rs"));
+            repository.write("cli/src/main.rs", main);
+            repository.write("server/Cargo.toml", "");
+            repository.write("server/src/lib.rs", "");
+            repository.write("server/src/README.md", "");
+            repository.write(".gitignore", "target");
+            repository.cargo("generate-lockfile");
+            repository.git("init");
+            repository
+        }
+
+        fn write(&self, path: &str, text: &str) {
+            let path = self.0.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+
+        fn git(&self, words: &str) -> String {
+            let mut git = isolated("git");
+            git.current_dir(&self.0).args(words.split(' '));
+            succeed(&mut git).unwrap().stdout
+        }
+
+        fn cargo(&self, words: &str) -> String {
+            let mut cargo = inheriting(env!("CARGO"));
+            cargo.current_dir(&self.0).args(words.split(' '));
+            cargo.env("CARGO_TARGET_DIR", "target");
+            succeed(cargo.env_remove("QUORATE_COMMIT")).unwrap().stdout
+        }
+
+        fn commit(&self) -> String {
+            self.git("add --all");
+            self.git("-c user.name=test -c user.email=test@example.org commit -m test");
+            self.git("rev-parse HEAD")[..10].to_owned()
+        }
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git"]
+    fn a_commit_of_documents_rebuilds_nothing() {
+        let repository = Repository::new();
+        let first = repository.commit();
+        assert_eq!(repository.cargo("run"), first);
+        for page in ["README.md", "server/src/README.md", "cli/src/NEW.md"] {
+            repository.write(page, "changed");
+        }
+        repository.commit();
+        let built = repository.cargo("build --message-format=json");
+        assert_eq!(built.matches(r#""fresh":true"#).count(), 2, "{built}");
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs git"]
+    fn the_binary_names_a_commit_with_its_sources() {
+        let repository = Repository::new();
+        let first = repository.commit();
+        repository.write("server/src/README.md", "changed");
+        assert_eq!(repository.cargo("run"), first);
+
+        repository.write("server/src/lib.rs", "mod new;");
+        repository.write("server/src/new.rs", "");
+        assert_eq!(repository.cargo("run"), format!("{first}-dirty"));
+        let second = repository.commit();
+        assert_eq!(repository.cargo("run"), second);
+
+        repository.write("server/Cargo.toml", "# changed");
+        let third = repository.commit();
+        assert_eq!(repository.cargo("run"), third);
+        repository.git("rm server/src/new.rs");
+        assert_eq!(repository.cargo("run"), format!("{third}-dirty"));
+        repository.git(&format!("checkout --force {first}"));
+        assert_eq!(repository.cargo("run"), first);
     }
 }
