@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
@@ -23,10 +23,13 @@ const BLOCK: u16 = 64;
 const CLIENT_PORT: u16 = 2181;
 /// Addresses are 127.128.100.128 and up, with three digits in every octet.
 const ADDRESSES: u32 = 128 * 128 * 128;
+/// A process starts its search at one of this many blocks of addresses.
+const FIRST_BLOCKS: u32 = 16_384;
 /// Bounds the search, which cannot succeed while a server listens on [`CLIENT_PORT`] of all addresses.
 const ADDRESS_ATTEMPTS: usize = 16_384;
 
-static RESERVATIONS: Mutex<Reservations> = Mutex::new(Reservations::new());
+static RESERVATIONS: LazyLock<Mutex<Reservations>> =
+    LazyLock::new(|| Mutex::new(Reservations::new()));
 
 /// Reserves a TCP port on all local addresses.
 pub fn reserve_port() -> u16 {
@@ -61,11 +64,12 @@ struct Reservations {
 }
 
 impl Reservations {
-    const fn new() -> Self {
+    fn new() -> Self {
         Self {
             claims: BTreeMap::new(),
             ports: BTreeSet::new(),
-            next_address: 0,
+            // nextest runs each test in a new process. A test must not meet the previous one's clients and connections.
+            next_address: std::process::id() % FIRST_BLOCKS * u32::from(BLOCK),
         }
     }
 
