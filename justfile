@@ -1,20 +1,24 @@
-# Common tasks. CONTRIBUTING.md describes the three tiers: `just check`, `.ci/run` and `just full`.
+# Common tasks. CONTRIBUTING.md describes the three main commands: `.ci/run`, `just release-check` and `just search`.
 
 # Check format and lints, and run the unit tests and a short simulation
 check:
     .ci/check
 
-# Run the suites that are too slow for CI, or only the named ones; resumes after an interruption
+# Decide whether the files in target/release-files ship, or rerun the named suites on them
+release-check *suites:
+    .ci/release-check {{suites}}
+
+# Look for new bugs for an hour: `just search --minutes 10 simulation`
+search *arguments:
+    .ci/search {{arguments}}
+
+# Install everything and run the named suites on the working tree; without names, build and check a release, then search
 full *suites:
     .ci/full {{suites}}
 
 # Check format, lints and dependencies, and run all tests that need only Rust; needs cargo-deny
 verify:
-    .ci/suite format
-    .ci/suite clippy
-    .ci/suite readme
-    .ci/suite end-to-end
-    .ci/suite dependencies
+    .ci/check format clippy readme end-to-end dependencies
 
 # Build the debug binary that the end-to-end and compatibility tests run
 binary:

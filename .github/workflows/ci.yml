@@ -1,4 +1,4 @@
-# Hosted CI. The checks are defined by the scripts in .ci; see CONTRIBUTING.md.
+# Hosted CI. The checks are defined in tests/gate/ci; see CONTRIBUTING.md.
 name: CI
 
 on:
@@ -26,8 +26,12 @@ env:
 
 jobs:
   linux:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lints, cargo, clients, upgrades]
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     container:
       image: rust:1.95.0-bookworm
       # Tests mount disks and create network namespaces. The init process reaps the orphans of killed commands.
@@ -47,11 +51,27 @@ jobs:
           init-shell: none
       # The image lacks rustfmt and clippy.
       - run: rustup toolchain install
-      - run: .ci/run
+      # Compiled dependencies and cargo's tools.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/go-build
+            ~/.cache/pip
+            ~/.cache/quorate
+            ~/.m2/repository
+            ~/go/pkg/mod
+          key: ${{ matrix.part }}-${{ hashFiles('.ci/*', 'tests/gate/builds.py', 'rust-toolchain.toml', '**/pom.xml', '**/go.sum') }}
+          restore-keys: ${{ matrix.part }}-
+      # The Rust cache prunes the files that it does not know, so these must be installed from scratch.
+      - run: rm -rf target/{actionlint,billing,c-lock,ci-python,nextest,planted*,sdk}
+      - run: .ci/run ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: logs
+          name: logs-${{ matrix.part }}
           path: target/ci
 
   linux-arm:

@@ -18,7 +18,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     container:
       # Its C library decides where the Debian package and the archive run.
       image: rust:1.95.0-bookworm
@@ -26,6 +26,16 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build released commits.
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup toolchain install
       - name: Check that the tag names the version
@@ -34,7 +44,10 @@ jobs:
           test "v${package##*@}" = "$GITHUB_REF_NAME"
       - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev iproute2 python3-venv maven default-jdk-headless
       - run: packaging/release
+      - if: runner.arch == 'X64'
+        run: .ci/release-check
       - name: Try the artifacts
+        if: runner.arch != 'X64'
         run: |
           .ci/smoke target/dist/quorate
           packaging/try-image target/release-files/*-image.tar

@@ -1,0 +1,24 @@
+"""Third-party clients and servers, the console and the lock libraries."""
+
+import builds
+
+
+def test_compatibility(run, binary):
+    # These tests share JVMs within one process, so they do not fit nextest.
+    run(f"{builds.CARGO_TEST} --test compatibility")
+
+
+def test_browser_smoke(run, binary):
+    run("tests/end-to-end/browser/run.py --smoke")
+
+
+def test_sdk(run, binary):
+    run("sdk/check all")
+
+
+def test_conformance(run, binary, arguments):
+    builds.lock_drivers(run)
+    run("sdk/conformance/run.py", *arguments)
+    if not arguments:
+        # The longest session leaves the most margin on a busy machine.
+        run("sdk/conformance/availability.py --timeout 40 frozen-leader")
