@@ -7,6 +7,10 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd)
 # Not in target/, as the path of a socket has to be short.
 work=$(mktemp -d)
 pids=()
+# Build tools may need the user's proxy, but clients must reach the servers directly.
+no_proxy=${no_proxy:-${NO_PROXY:-}}
+[[ $no_proxy == '*' ]] || no_proxy=127.0.0.1${no_proxy:+,$no_proxy}
+export no_proxy NO_PROXY=$no_proxy
 # For why the script failed, which is to be seen even while standard error goes to a log.
 exec 3>&2
 
@@ -40,18 +44,20 @@ await() {
     done
 }
 
-http() { curl --silent --fail --max-time 5 "$@"; }
+http() { curl --disable --silent --fail --max-time 5 "$@"; }
 
 # Starts server 0, 1 or 2, with the data that it had.
 start_server() {
     local n=$1 i members=()
     if [[ $kind == quorate ]]; then
         for i in 0 1 2; do members+=(--server "$((i + 1))=127.0.0.1:${ports[3 + i]}:${ports[6 + i]}"); done
-        exec "${QUORATE_BIN:-$root/target/debug/quorate}" serve --data-dir "$data/$n" --server-id $((n + 1)) \
+        exec env -i "PATH=$PATH" "${QUORATE_BIN:-$root/target/debug/quorate}" serve \
+            --data-dir "$data/$n" --server-id $((n + 1)) \
             "${members[@]}" --client-port "${ports[9 + n]}" --admin-port 0 --etcd-port "${ports[n]}"
     else
         for i in 0 1 2; do members+=("$i=http://127.0.0.1:${ports[3 + i]}"); done
-        exec "${ETCD:-etcd}" --data-dir "$data/$n" --name "$n" --initial-cluster "$(IFS=, && echo "${members[*]}")" \
+        exec env -i "PATH=$PATH" "${ETCD:-etcd}" --data-dir "$data/$n" --name "$n" \
+            --initial-cluster "$(IFS=, && echo "${members[*]}")" \
             --{listen,initial-advertise}-peer-urls="${members[n]#*=}" --{listen,advertise}-client-urls="${urls[n]}"
     fi >>"$data/$n.log" 2>&1 &
     pids[n]=$!

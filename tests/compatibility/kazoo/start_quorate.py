@@ -22,7 +22,7 @@ BINARY = os.environ["QUORATE_BIN"]
 def start(args: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
     """As `subprocess.Popen`, for the one command that the harness runs."""
     *flags, configuration = args
-    environment = dict(os.environ)
+    environment = {"PATH": os.environ["PATH"]}
     environment["SERVER_JVMFLAGS"] = " ".join(flag for flag in flags if flag.startswith("-D"))
     return subprocess.Popen([BINARY, "serve", configuration], env=environment, **options)
 

@@ -35,10 +35,14 @@ func isolate() error {
 		return err
 	}
 	args := []string{"unshare", "--user", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", self}
-	// gRPC honours proxy variables, and no proxy is reachable from the namespace.
-	os.Setenv("NO_PROXY", "*")
-	os.Setenv(isolatedVariable, "1")
-	return syscall.Exec(unshare, append(args, os.Args[1:]...), os.Environ())
+	// The servers read settings from variables and gRPC honours proxy variables, so the user's are not passed on.
+	environment := []string{isolatedVariable + "=1"}
+	for _, name := range []string{"PATH", "TMPDIR", "QUORATE_BIN"} {
+		if value, isSet := os.LookupEnv(name); isSet {
+			environment = append(environment, name+"="+value)
+		}
+	}
+	return syscall.Exec(unshare, append(args, os.Args[1:]...), environment)
 }
 
 func shell(script string) (string, error) {

@@ -78,7 +78,7 @@ def run(test: Test, sources: Path, work: Path, programs: Path, logs: Path) -> st
         subprocess.run(
             [*ISOLATED, *command, "-test.v", f"-test.timeout={TIMEOUT_S}s"],
             cwd=directory,
-            env={**os.environ, "TMPDIR": temporary, "E2E_TEST_MINIMAL": "true"},
+            env={"PATH": os.environ["PATH"], "TMPDIR": temporary, "E2E_TEST_MINIMAL": "true"},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=subprocess.STDOUT,
