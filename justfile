@@ -12,7 +12,7 @@ release-check *suites:
 search *arguments:
     .ci/search {{arguments}}
 
-# Install everything and run the named suites on the working tree; without names, build and check a release, then search
+# Install everything and run the named suites on the working tree; without names, run the release check and a search
 full *suites:
     .ci/full {{suites}}
 

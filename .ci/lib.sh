@@ -24,7 +24,8 @@ fail() {
 # A verdict must not depend on the caller's variables, which can select other binaries, seeds and tests.
 use_fixed_settings() {
     local name
-    for name in "${!QUORATE_@}" "${!PYTEST_@}" "${!NEXTEST_@}" PROPTEST_RNG_SEED PYTHONOPTIMIZE CARGO_TARGET_DIR; do
+    for name in "${!QUORATE_@}" "${!PYTEST_@}" "${!NEXTEST_@}" "${!PROPTEST_@}" "${!RUSTFLAGS@}" "${!RUST_TEST_@}" \
+        PYTHONOPTIMIZE CARGO_TARGET_DIR; do
         [[ $name == QUORATE_MAINTAINER ]] || unset "$name"
     done
     # These builds are used once: no incremental state, and the system's SQLite.

@@ -7,13 +7,14 @@ import re
 import shlex
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TextIO
 
 ROOT = Path(__file__).resolve().parents[2]
 # How long an interrupted command has to stop its servers and unmount its disks.
-GRACE_S = 30
+GRACE_S = 15
 
 Word = str | Path | int
 
@@ -83,10 +84,14 @@ def _process_group(
         unblock()
         yield process
     except BaseException:
-        with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
-            os.killpg(process.pid, signal.SIGINT)
-            process.wait(GRACE_S)
+        deadline = time.monotonic() + GRACE_S
         with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGINT)
+            while time.monotonic() < deadline:
+                time.sleep(0.05)
+                process.poll()
+                # Fails when the whole group has exited.
+                os.killpg(process.pid, 0)
             os.killpg(process.pid, signal.SIGKILL)
         raise
 

@@ -1,7 +1,9 @@
 """Selects suites by name, gives each its log and its server, and remembers the passes of the release check."""
 
 import os
+import shutil
 import sys
+import time
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -10,8 +12,8 @@ import builds
 import pytest
 from commands import CommandFailed, Runner, excerpt, interrupt_on_signals
 
-# At the lowest priority, a suite may get no processor until the others have finished.
-BACKGROUND_TIMEOUT_S = 4 * 3600
+# Unlike the others, the foreground suites of CI neither build optimized code nor wait for a processor.
+CI_TIMEOUT_S = 3600
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -52,8 +54,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
                 raise pytest.UsageError(f"the suite {names(item)[0]} takes no arguments")
             # Arguments can ask for a run of any length.
             item.add_marker(pytest.mark.timeout(0), append=False)
-        elif item.get_closest_marker("background"):
-            item.add_marker(pytest.mark.timeout(BACKGROUND_TIMEOUT_S))
+        elif item.path.parent.name == "ci" and not item.get_closest_marker("background"):
+            item.add_marker(pytest.mark.timeout(CI_TIMEOUT_S))
 
 
 def pass_of(item: pytest.Item) -> Path:
@@ -84,6 +86,7 @@ def pytest_runtest_makereport(
         report.longrepr = str(call.excinfo.value)
     if report.failed and (log := log_of(item)) and log.exists():
         report.sections.append((str(log), excerpt(log)))
+        shutil.copy(log, log.with_suffix(f".{time.strftime('%Y%m%dT%H%M%S')}.failed"))
     if report.when == "call" and report.passed and item.config.option.release:
         pass_of(item).touch()
     return report

@@ -6,11 +6,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 import builds
-from commands import ROOT, Runner
+from commands import ROOT, CommandFailed, Runner
 
 FAILED_SEEDS = ROOT / "tests/failed-seeds.txt"
 # The simulator's exit status if a run missed a time bound, but recovered and lost nothing.
 ONLY_LATE = 3
+# The exit status of runs that found nothing, but exercised too little to count.
+INCONCLUSIVE = 4
 
 
 @dataclasses.dataclass(frozen=True)
@@ -67,7 +69,8 @@ METHODS = {
     "faults": _processes(
         "faults",
         lambda run: run(f"{builds.CARGO_TEST} --no-run --test fault_injection"),
-        f"{builds.CARGO_TEST} --test fault_injection -- --seed {{seed}}",
+        # With --no-fail-fast, cargo would replace the exit status.
+        "cargo test --workspace --locked --test fault_injection -- --seed {seed}",
         has_figures=True,
     ),
     "founding-campaign": _processes(
@@ -98,9 +101,19 @@ def failed_seeds(path: Path = FAILED_SEEDS) -> list[FailedSeed]:
     return list(dict.fromkeys(found))
 
 
+def block_releases(kind: str, seed: str | int) -> None:
+    """Lists a failure whose replay can pass although the bug remains."""
+    FAILED_SEEDS.write_text(f"{FAILED_SEEDS.read_text().rstrip()}\n{kind} {seed} unfixed\n")
+
+
 def replay(run: Runner, kind: str, seed: str | int, *arguments: str | Path) -> None:
     methods = {it.kind: it for it in METHODS.values() if it.kind}
     if kind not in methods:
         raise ValueError(f"{FAILED_SEEDS}: {kind} is not one of {', '.join(methods)}")
     methods[kind].build(run)
-    run(methods[kind].replay.format(seed=seed), *arguments)
+    try:
+        run(methods[kind].replay.format(seed=seed), *arguments)
+    except CommandFailed as error:
+        if methods[kind].needs_server and error.status != INCONCLUSIVE:
+            block_releases(kind, seed)
+        raise

@@ -1,6 +1,7 @@
 """Looks for new bugs with fresh seeds, fuzzing, mutations and bit flips. Results add up per commit, in target/search.
 
-The time excludes builds, and the last run is allowed to finish. The exit status is 1 after a finding.
+The time excludes builds, and the last run is allowed to finish.
+The exit status is 1 if any search of this commit has found something.
 """
 
 import argparse
@@ -15,12 +16,12 @@ from typing import NamedTuple
 
 import builds
 from commands import ROOT, CommandFailed, Runner, excerpt, interrupt_on_signals
-from methods import FAILED_SEEDS, METHODS, ONLY_LATE, Method
+from methods import FAILED_SEEDS, INCONCLUSIVE, METHODS, ONLY_LATE, Method, block_releases, failed_seeds
 
-# The longest turn of a method. The fuzzer needs about half of this to give every target ten seconds on two cores.
-TURN_S = 300
+# Long turns let the simulator check that every rare fault has occurred.
+TURN_MIN_S, TURN_MAX_S = 60, 1800
 # Ends a turn that hangs.
-LIMIT = "timeout --foreground --signal=INT --kill-after=1m 1h"
+LIMIT = "timeout --foreground --signal=INT --kill-after=1m 3h"
 
 
 class Turn(NamedTuple):
@@ -56,17 +57,24 @@ def attempt(run: Runner, method: Method, seconds: int, figures: Path) -> tuple[f
     """Returns the duration and the outcome of one turn."""
     seed = 1 if method.is_finite else random.randrange(1, 2**40)
     command = (method.timed or method.replay).format(seed=seed, seconds=seconds, minutes=math.ceil(seconds / 60))
-    known, begun = FAILED_SEEDS.read_text(), time.monotonic()
+    known, begun = set(failed_seeds()), time.monotonic()
     try:
         run(f"{LIMIT} {command}", *(["--record", str(figures)] if method.has_figures else []))
         outcome = "complete" if method.is_finite and time.monotonic() - begun < seconds else "ok"
+    except KeyboardInterrupt:
+        outcome = "interrupted"
     except CommandFailed as error:
-        is_recorded = FAILED_SEEDS.read_text() != known
-        outcome = "late" if is_recorded and error.status == ONLY_LATE else "FAILED"
-        if not is_recorded and method.kind:
-            # A replay can pass although the bug remains, so this line blocks a release until it is edited.
-            label = "unknown" if method.timed and not method.is_finite else seed
-            FAILED_SEEDS.write_text(f"{known.rstrip()}\n{method.kind} {label} unfixed\n")
+        found = set(failed_seeds()) - known
+        if found and error.status == ONLY_LATE:
+            outcome = "late"
+        elif method.has_figures and error.status == INCONCLUSIVE:
+            outcome = "late" if found else "inconclusive"
+        else:
+            outcome = "FAILED"
+            if method.kind and all(it.state == "open" for it in found):
+                block_releases(method.kind, "unknown" if method.timed and not method.is_finite else seed)
+    for failure in set(failed_seeds()) - known:
+        print(f"added to {FAILED_SEEDS.relative_to(ROOT)}:", *failure)
     return time.monotonic() - begun, outcome
 
 
@@ -95,27 +103,30 @@ def report(directory: Path, turns: list[Turn]) -> None:
 
 
 def search(names: list[str], budget_s: float, directory: Path) -> list[Turn]:
-    """Returns the turns of this search."""
+    """Returns the turns of all searches of this commit."""
     directory.mkdir(parents=True, exist_ok=True)
     results = directory / "turns.jsonl"
     results.touch()
     earlier = [Turn(**json.loads(line)) for line in results.read_text().splitlines()]
     turns: list[Turn] = []
-    turn_s = min(TURN_S, max(60, budget_s / sum(METHODS[it].weight for it in names)))
+    share_s = budget_s / sum(METHODS[it].weight for it in names)
     try:
         while budget_s > 0 and (name := next_method(names, earlier + turns)):
-            turn = take_turn(name, math.ceil(min(turn_s, budget_s)), directory)
+            turn_s = min(max(TURN_MIN_S, share_s * METHODS[name].weight), TURN_MAX_S, budget_s)
+            turn = take_turn(name, math.ceil(turn_s), directory)
             turns.append(turn)
             with open(results, "a") as file:
                 print(json.dumps(turn._asdict()), file=file)
             budget_s -= turn.seconds
+            if turn.outcome == "interrupted":
+                raise KeyboardInterrupt
             if turn.outcome == "FAILED":
                 print(excerpt(directory / turn.log))
                 # It would mostly find the same bug again.
                 names = [it for it in names if it != name]
     finally:
         report(directory, earlier + turns)
-    return turns
+    return earlier + turns
 
 
 def main() -> int:

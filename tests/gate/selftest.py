@@ -129,15 +129,38 @@ def test_a_suite_does_not_count_if_the_sources_change_while_it_runs(repository):
 def test_only_a_listed_late_seed_may_fail_in_a_release(repository, state, status, passes):
     shutil.copy(GATE / "release/test_fault_tolerance.py", repository.root / "tests/gate/release")
     repository.script("tests/failed-seeds.txt", f"gray 5 {state}")
-    repository.check(f"gray='exit {status}' .ci/release-check known-seeds", passes, ran="gray")
+    repository.check(f"{COMMIT} && gray='exit {status}' .ci/release-check known-seeds", passes, ran="gray")
 
 
 def test_a_finding_blocks_a_release_even_if_its_replay_would_pass(repository):
     shutil.copy(GATE / "release/test_fault_tolerance.py", repository.root / "tests/gate/release")
     repository.check("crash_points=false .ci/search power-cuts", passes=False, ran="crash_points")
-    repository.check(".ci/release-check known-seeds", passes=False, ran="")
+    repository.check(f"{COMMIT} && .ci/release-check known-seeds", passes=False, ran="")
     fix = "sed -i 's/ unfixed//' tests/failed-seeds.txt"
     repository.check(f"{fix} && .ci/release-check known-seeds", passes=True, ran="crash_points")
+
+
+def test_a_crash_blocks_a_release_even_after_a_late_seed(repository):
+    crash = "echo gray 7 open >>tests/failed-seeds.txt; exit 134"
+    repository.check(f"gray='{crash}' .ci/search gray-simulation", passes=False, ran="gray")
+    repository.check("grep unfixed tests/failed-seeds.txt", passes=True, ran="")
+
+
+def test_an_inconclusive_search_blocks_nothing(repository):
+    repository.check("run='exit 4' .ci/search --minutes 1e-9 simulation && git diff --quiet", passes=True, ran="run")
+
+
+def test_a_retry_does_not_erase_a_failure_with_real_processes(repository):
+    shutil.copy(GATE / "release/test_fault_tolerance.py", repository.root / "tests/gate/release")
+    repository.script("target/ci-python/bin/go", "")
+    repository.script("target/linearizability/check", "exec tests/mock check")
+    repository.check("check=false .ci/release-check linearizability", passes=False, ran="check")
+    repository.check(".ci/release-check linearizability known-seeds", passes=False, ran="check check")
+    repository.check("grep 'linearizability 1 unfixed' tests/failed-seeds.txt", passes=True, ran="")
+
+
+def test_the_release_check_does_not_overlook_a_seed_that_is_added_meanwhile(repository):
+    repository.check("measuring='echo run 9 >>tests/failed-seeds.txt' .ci/release-check", passes=False, ran=ALL)
 
 
 def test_searches_add_up_until_the_code_changes(repository):

@@ -473,7 +473,7 @@ impl Drop for Ending<'_> {
 }
 
 #[test]
-#[ignore = "full tier: needs memory cgroups, and minutes"]
+#[ignore = "release check: needs memory cgroups, and minutes"]
 fn no_server_is_killed_and_locks_always_work() {
     let archive = tempfile::tempdir().unwrap();
     let settings = [

@@ -4,7 +4,7 @@ import os
 
 import methods
 import pytest
-from builds import NEXTEST
+from builds import NEXTEST, proofs
 from commands import CommandFailed
 
 SEED = int(os.environ.get("QUORATE_SEED") or 1)
@@ -12,8 +12,14 @@ SEED = int(os.environ.get("QUORATE_SEED") or 1)
 
 def known(failure):
     is_real = any(it.kind == failure.kind and it.needs_server for it in methods.METHODS.values())
-    marks = [pytest.mark.optimized, pytest.mark.alone] if is_real else [pytest.mark.background]
+    # Not in the background, where the simulator could mistake a starved run for a busy loop.
+    marks = [pytest.mark.optimized, pytest.mark.alone] if is_real else []
     return pytest.param(failure, is_real, id="-".join(filter(None, failure)), marks=marks)
+
+
+@pytest.mark.background
+def test_proof_build(run):
+    proofs(run)
 
 
 @pytest.mark.parametrize(("failure", "is_real"), [known(it) for it in methods.failed_seeds()])

@@ -13,7 +13,7 @@ BUILD_STD = {
 }
 LIBRARIES = "--package quorate-client --package quorate-recipes --all-features"
 # Emulating unoptimized code takes longer than optimizing it.
-ARM = "--locked --profile proof -Zbuild-std --target aarch64-unknown-linux-gnu --target-dir target/platforms"
+ARM = "--locked --profile checked -Zbuild-std --target aarch64-unknown-linux-gnu --target-dir target/platforms"
 ARM_CRATES = ["protocol", "state", "certificates", "kerberos", "etcd-files", "zookeeper-files", "server"]
 ARM_TESTS = f"cargo test {ARM} --lib {' '.join(f'--package=quorate-{it}' for it in ARM_CRATES)}"
 
@@ -50,7 +50,6 @@ def test_benchmark_clients(run):
 
 def build_for_arm(run):
     run.environment |= BUILD_STD | {
-        "CARGO_PROFILE_PROOF_OPT_LEVEL": "1",
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": "aarch64-linux-gnu-gcc",
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER": "qemu-aarch64 -L /usr/aarch64-linux-gnu",
     }
@@ -72,6 +71,6 @@ def test_arm(run):
     run(
         "packaging/release archive",
         QUORATE_MACHINE="aarch64",
-        QUORATE_BIN=TARGET / "platforms/aarch64-unknown-linux-gnu/proof/quorate",
+        QUORATE_BIN=TARGET / "platforms/aarch64-unknown-linux-gnu/checked/quorate",
         QUORATE_RELEASE_FILES="target/arm-archive",
     )

@@ -52,7 +52,7 @@ fn each_latent_fault_is_named_and_survived() {
 }
 
 #[test]
-#[ignore = "full tier: takes several minutes"]
+#[ignore = "release check: takes several minutes"]
 fn every_cell_of_the_matrix_recovers() {
     play((0..126).map(Cell::numbered));
 }
