@@ -36,6 +36,8 @@ use crate::run::Report;
 const RUN_LIMIT: Duration = Duration::from_secs(180);
 /// Used unless `--seed` is given.
 const FIRST_SEED: u64 = 1;
+/// The exit code if nothing failed, but too many runs were vacuous or undecided.
+const EXIT_INCONCLUSIVE: u8 = 4;
 /// Of the short form.
 const SHORT_RUNS: u64 = 1;
 /// Enough for a file system with a journal.
@@ -66,7 +68,7 @@ fn main() -> ExitCode {
         Ok(options) => match (&options.inside, &options.judge) {
             (Some(seed), _) => inside(*seed, &options),
             (None, Some(file)) => judge_again(file),
-            (None, None) => all(&options),
+            (None, None) => return all(&options).unwrap_or_else(|error| end(Err(error))),
         },
     })
 }
@@ -173,7 +175,7 @@ fn inside(seed: u64, options: &Options) -> io::Result<bool> {
 }
 
 /// All runs, so many at a time.
-fn all(options: &Options) -> io::Result<bool> {
+fn all(options: &Options) -> io::Result<ExitCode> {
     require_namespaces()?;
     require(&[Need::Strace]);
     FileSystem::Xfs.require()?;
@@ -299,7 +301,7 @@ impl Total {
         self.sum.add(report);
     }
 
-    fn finish(&self, options: &Options, first: u64, took: Duration) -> io::Result<bool> {
+    fn finish(&self, options: &Options, first: u64, took: Duration) -> io::Result<ExitCode> {
         let seeds = format!("{first}..{}", first + self.runs.saturating_sub(1));
         let Self {
             sum,
@@ -337,7 +339,11 @@ impl Total {
             };
             figure.record(path)?;
         }
-        Ok(sum.violations.is_empty() && *failed == 0 && self.telling * 10 >= runs * 9)
+        Ok(match sum.violations.is_empty() && *failed == 0 {
+            true if self.telling * 10 >= runs * 9 => ExitCode::SUCCESS,
+            true => ExitCode::from(EXIT_INCONCLUSIVE),
+            false => ExitCode::FAILURE,
+        })
     }
 }
 

@@ -23,6 +23,8 @@ const SHOWN_CHARS: usize = 600;
 const STUCK: Duration = Duration::from_secs(300);
 /// The exit code if all seeds that failed are [`Grade::Open`].
 const EXIT_OPEN: u8 = 3;
+/// The exit code if no seed blocks a release, but the runs missed the coverage thresholds.
+const EXIT_INCONCLUSIVE: u8 = 4;
 /// Fewer fresh seeds than this can miss the coverage thresholds by chance.
 const FRESH_SEEDS_FOR_COVERAGE: u64 = 16;
 
@@ -48,7 +50,7 @@ pub struct Sweep {
     #[arg(long)]
     record: Option<PathBuf>,
     /// Append each failing seed to FILE as `COMMAND SEED`, or as `COMMAND SEED open` if it only missed time bounds and
-    /// recovered with nothing lost. The exit code is 3 if all failing seeds are open, and 1 for any other failure.
+    /// recovered with nothing lost. The exit code is 3 if all failing seeds are open, and 1 if any other seed fails.
     #[arg(long, value_name = "FILE")]
     failed_seeds: Option<PathBuf>,
 }
@@ -214,7 +216,8 @@ impl Sweep {
         if swept.seeds == 0 {
             eprintln!("the time ran out before the first seed: raise --seconds");
         }
-        match is_recorded && swept.failed == 0 && is_enough && swept.seeds > 0 {
+        match is_recorded && swept.failed == 0 {
+            true if !is_enough || swept.seeds == 0 => ExitCode::from(EXIT_INCONCLUSIVE),
             true if swept.open > 0 => ExitCode::from(EXIT_OPEN),
             is_well => exit_code(is_well),
         }

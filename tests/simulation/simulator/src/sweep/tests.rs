@@ -73,3 +73,17 @@ fn coverage_is_required_of_ranges_and_of_long_searches_only() {
     assert!(!is_required("sim --fresh --seconds 1", 2));
     assert!(is_required("sim --fresh --seconds 1", 100));
 }
+
+#[test]
+fn too_little_coverage_is_inconclusive_but_hides_no_failure() {
+    let sweep = CommandLine::parse_from(["sim"]).sweep;
+    for (failed, code) in [(0, EXIT_INCONCLUSIVE), (1, 1)] {
+        let swept = Swept::<()> {
+            seeds: 2,
+            failed,
+            ..Swept::default()
+        };
+        let status = sweep.finish(&swept, "run", &[], false);
+        assert_eq!(status, ExitCode::from(code));
+    }
+}
