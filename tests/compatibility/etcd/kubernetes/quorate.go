@@ -51,6 +51,7 @@ func start(t testing.TB, count int, settings string) []server {
 		file := filepath.Join(t.TempDir(), "zoo.cfg")
 		must(t, os.WriteFile(file, []byte(text), 0o600))
 		process := exec.Command(os.Getenv("QUORATE_BIN"), "serve", file, "--client-port=0", "--stop-with-stdin")
+		process.Env = []string{"PATH=" + os.Getenv("PATH")}
 		_, err := process.StdinPipe()
 		must(t, err)
 		must(t, process.Start())
