@@ -696,6 +696,17 @@ impl Call {
         }
     }
 
+    /// Awaits work that needs the log. If this server lags too far for that, the client is sent to another server.
+    async fn in_time<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        tokio::select! {
+            biased;
+            done = &mut work => return done,
+            () = self.server().until_request_is_overdue() => self.peer.leave.cancel(),
+        }
+        work.await
+    }
+
     /// Runs work that has a place in a queue that other clients wait in. A stream stalls while its client does not read, so
     /// its work continues as a task. `None` if that task has failed.
     pub(crate) fn detached<T: Send + 'static>(
@@ -736,7 +747,7 @@ impl Call {
     pub(crate) async fn try_write(&self, write: AdmittedWrite) -> Result<Answer, KvError> {
         let (peer, waits) = (Arc::clone(&self.peer), Arc::new(()));
         let writing = async move { peer.client.write(Arc::downgrade(&waits), write).await };
-        self.detached(writing)
+        self.in_time(self.detached(writing))
             .await
             .unwrap_or(Err(KvError::Unknown))
     }
@@ -758,7 +769,7 @@ impl Call {
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
         let server = Arc::clone(&self.api().server);
         let caught_up = self.detached(async move { server.catch_up_kv().await });
-        caught_up
+        self.in_time(caught_up)
             .await
             .unwrap_or(Err(KvError::Unknown))
             .map_err(failed)

@@ -209,15 +209,11 @@ async fn serve(
             report(Scope::Pages);
             let enlist = async {
                 api.server.open_kv(sockets[0].port).await;
-                tokio::join!(
-                    api.server.settle_kv_member(),
-                    api.server.prepare_large_kv_transactions(),
-                    async {
-                        api.server.until_kv_member_is_ready().await;
-                        report(Scope::Calls);
-                        is_ready.send_replace(true);
-                    }
-                );
+                tokio::join!(api.server.settle_kv_member(), async {
+                    api.server.until_kv_member_is_ready().await;
+                    report(Scope::Calls);
+                    is_ready.send_replace(true);
+                });
             };
             tokio::join!(
                 join_all(
@@ -266,7 +262,7 @@ async fn admit(socket: &Socket, api: &Arc<Api>, connections: &TaskTracker) {
         let (stream, address) = tokio::select! {
             accepted = accept(&socket.listener) => accepted,
             _ = looks.tick() => {
-                if server.admission().is_err() {
+                if !server.keeps_clients() {
                     leave = CancellationToken::new();
                     _guard = leave.clone().drop_guard();
                 }

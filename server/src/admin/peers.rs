@@ -24,7 +24,7 @@ pub(super) fn peer(server: &Node, states: Option<(u64, Vec<MemberState>)>) -> St
     if let Some((leader, members)) = states {
         add_members(&mut text, server, leader, members);
     }
-    if let Ok(diagnosis) = serde_json::to_string(&server.health.reports().diagnosis()) {
+    if let Ok(diagnosis) = serde_json::to_string(&server.health.diagnosis()) {
         let _ = writeln!(text, "diagnosis\t{diagnosis}");
     }
     for condition in server.conditions() {

@@ -101,7 +101,7 @@ impl Consensus {
     /// Returns this server's assessment of the members' disks, links and progress, from reports that are at most a few
     /// seconds old. It sends no request.
     pub fn diagnosis(&self) -> Diagnosis {
-        self.health.reports().diagnosis()
+        self.health.diagnosis()
     }
 
     /// Returns for how long the leader has been unable to commit its entries, once that is too long for a ready server.

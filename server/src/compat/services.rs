@@ -209,6 +209,18 @@ impl Services {
         self.node().admission()
     }
 
+    /// Returns true if connected clients may stay. A server that lags keeps them, although it admits no new ones.
+    #[doc(hidden)]
+    pub fn keeps_clients(&self) -> bool {
+        self.node().current_service().is_ok()
+    }
+
+    /// Resolves if a request that begins now waits too long on a server that lags, so that its client should use another server.
+    #[doc(hidden)]
+    pub async fn until_request_is_overdue(&self) {
+        self.node().readiness.until_request_is_overdue().await;
+    }
+
     /// Returns why this server serves no clients, or `None` if it does, even if only in read-only mode.
     pub fn not_serving(&self) -> Option<String> {
         self.node().not_serving()
@@ -335,11 +347,8 @@ impl Services {
         self.node().open_kv(port).await;
     }
 
-    /// Prepares for the large transactions that `etcd.txnOpsMax` allows while all members are up, rather than when a client
-    /// first needs one. Cancel safe.
-    pub async fn prepare_large_kv_transactions(&self) {
-        self.node().prepare_large_kv_transactions().await;
-    }
+    /// Has no effect. Large transactions need no preparation: servers remember which features their peers have confirmed.
+    pub async fn prepare_large_kv_transactions(&self) {}
 
     /// Lists the members as far as this server knows them.
     ///

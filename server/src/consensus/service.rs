@@ -18,7 +18,7 @@ use crate::peers::wire::{
     Voted,
 };
 use crate::peers::{
-    ExtraRequest, ExtraResponse, Forwarded, Lane, PeerRequest, PeerResponse, Service, ServiceError,
+    ExtraRequest, ExtraResponse, Forwarded, PeerRequest, PeerResponse, Service, ServiceError,
 };
 use crate::raft::forwarding::{self, OnRejection as _, Rejections};
 use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader};
@@ -43,12 +43,6 @@ impl Consensus {
         (is_probe || roster.is_long_enough(last.map(|(_, index)| index)))
             && (may_vote_early(roster.joined_at, last)
                 || self.membership.has_members() && roster.may_vote().await)
-    }
-
-    /// Connects to a candidate that this server supports, to be able to forward writes as soon as it has won.
-    fn expect_leader(&self, candidate: Ballot) {
-        self.peers
-            .dial_ahead(candidate.server, Lane::Forward, candidate.term);
     }
 
     /// Returns as much of the leader's commit index as fits into memory: the Raft library queues something for each entry up to
@@ -179,7 +173,6 @@ impl Service for Consensus {
         if voted.granted {
             let Ballot { term, server, .. } = asked.candidate;
             self.election_pause.on_vote(term, Some(server));
-            self.expect_leader(asked.candidate);
         }
         Ok(voted)
     }
@@ -205,7 +198,6 @@ impl Service for Consensus {
         if voted.granted {
             self.election_pause
                 .on_pre_vote_granted(term, server < self.author.server);
-            self.expect_leader(asked.candidate);
         }
         Ok(voted)
     }

@@ -15,7 +15,7 @@ use crate::bootstrap::contact::exchange::Exchange;
 use crate::bootstrap::contact::rollback::role_at_startup;
 use crate::bootstrap::rules::startup::Role;
 use crate::config::placement::Placement;
-use crate::health::features::Versions;
+use crate::health::features::{Features, Versions};
 use crate::health::progress::Progress;
 use crate::health::{Health, Readiness, digests, explain};
 use crate::leadership::LeadershipManager;
@@ -71,6 +71,8 @@ pub struct Parts {
     pub(crate) placement: Placement,
     /// The command format versions that this server confirms to its peers.
     pub(crate) versions: Versions,
+    /// Whether this process has taken part in bootstrapping the ensemble.
+    pub(crate) is_founder: bool,
     /// How this server is to start.
     pub plan: Plan,
     pub peers: Peers,
@@ -214,11 +216,13 @@ impl Consensus {
         let progress = Progress::new(probe_interval, &reads, &peers, &proposals, &election_pause);
         let readiness = Arc::new(Readiness::new(progress, settled, &reads, &membership));
         let placement = parts.placement.clone();
+        let founders = parts.membership.membership().nodes().map(|(id, _)| *id);
+        let founders = parts.is_founder.then(|| founders.collect());
         let health = Arc::new(Health::new(
             &readiness,
             &candidacy,
             placement,
-            parts.versions,
+            Features::new(parts.server, parts.versions, founders),
             &resources,
         ));
         let leadership = Arc::new(LeadershipManager {

@@ -45,6 +45,8 @@ struct Inner {
 pub(crate) struct Received {
     pub(crate) vitals: Vitals,
     pub(crate) at: Instant,
+    /// Since when its reports have been arriving without a gap.
+    pub(crate) since: Instant,
 }
 
 impl Received {
@@ -102,7 +104,9 @@ impl Board {
                 first_reported: now,
             }),
         }
-        inner.reports.insert(server, Received { vitals, at: now });
+        let previous = inner.reports.get(&server).filter(|it| it.is_current(now));
+        let (at, since) = (now, previous.map_or(now, |it| it.since));
+        inner.reports.insert(server, Received { vitals, at, since });
     }
 
     /// `took` is `None` if there was no response.

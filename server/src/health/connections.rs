@@ -1,9 +1,8 @@
-//! Keeps spare connections for the next election, and finds the faults that stop only new connections.
+//! Finds the faults that stop only new connections.
 //!
 //! Established connections outlast a firewall rule, a failed name server, an expired certificate and a lack of file
 //! descriptors. Such a fault would show only at the next restart, so each server regularly opens a new connection to its peers.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -11,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Health;
-use crate::peers::{Lane, PeerError};
+use crate::peers::PeerError;
 use crate::raft::leadership::Leadership;
 use crate::replica::outbox::OutOfService;
 use crate::system::ticks::next_tick;
@@ -24,7 +23,7 @@ const REPEAT_AFTER: Duration = Duration::from_millis(100);
 const REASON_CHARS_MAX: usize = 100;
 
 /// Runs until it is dropped. A slow test of one peer does not delay the tests of the others.
-pub(super) async fn keep(health: &Health) {
+pub(super) async fn test_regularly(health: &Health) {
     let (mut testing, mut tests) = (Vec::new(), FuturesUnordered::new());
     let mut next = Instant::now();
     loop {
@@ -65,37 +64,29 @@ async fn test_connection(health: &Health, server: u64) -> u64 {
         tested = health.peers.test_connection(server).await;
     }
     if tested.is_ok() {
-        open_spares(health, server);
+        let term = match health.raft.leadership() {
+            Leadership::Mine { term } => Some(term),
+            Leadership::Other { leader, term } => (leader != server).then_some(term),
+            Leadership::Unknown => None,
+        };
+        let next_term = term.map(|term| term.saturating_add(1));
+        health.peers.renew_unmonitored_lanes(server, next_term);
     }
     // A peer that is down or paused fails every kind of request.
     let is_running = async || health.probe(server, &health.own_vitals()).await;
     if tested.is_err() && !(health.raft.view().has_vote(server) && is_running().await) {
         return server;
     }
-    let traffic = health.peers.traffic_with(server);
-    traffic.is_irreplaceable.store(tested.is_err(), Relaxed);
-    let reason = tested.err().map(|error| match error {
-        PeerError::Unreachable { reason, .. } => reason,
-        error => error.to_string(),
-    });
-    let reason = reason.map(|it| it.chars().take(REASON_CHARS_MAX).collect());
+    let reason = tested.err().map(reason);
     health.board.on_connection_test(server, reason);
     server
 }
 
-fn open_spares(health: &Health, server: u64) {
-    let now = health.raft.view();
-    if now.has_vote(now.server) {
-        health.peers.dial_ahead(server, Lane::Replication, 0);
-    }
-    // A stream of writes names its term. At the current leader, a new stream would end the one in use.
-    let term = match now.leadership {
-        Leadership::Mine { term } => term,
-        Leadership::Other { leader, term } if leader != server => term,
-        _ => return,
+/// Returns why a connection has failed, without the server and its address.
+pub(super) fn reason(error: PeerError) -> String {
+    let reason = match error {
+        PeerError::Unreachable { reason, .. } => reason,
+        error => error.to_string(),
     };
-    if now.has_vote(server) {
-        let next_term = term.saturating_add(1);
-        health.peers.dial_ahead(server, Lane::Forward, next_term);
-    }
+    reason.chars().take(REASON_CHARS_MAX).collect()
 }

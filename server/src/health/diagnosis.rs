@@ -119,7 +119,8 @@ impl Reports {
             if let Some(member) = members.get(server) {
                 let has_broken_link = self
                     .leader
-                    .is_some_and(|it| member.broken_links.contains(&it));
+                    .is_some_and(|it| member.broken_links.contains(&it))
+                    || self.outbound_only.contains_key(server);
                 let fault = self.fault(*server, vitals, has_broken_link);
                 findings.extend(fault.or_else(|| slow_disk(*server, vitals)));
                 findings.extend(self.slow_links(*server));
@@ -235,6 +236,15 @@ impl Reports {
                     broken.insert(pair, symptom);
                 }
             }
+        }
+        // Such a server never catches up, so it measures no links itself.
+        for (&server, reason) in &self.outbound_only {
+            let own = self.own;
+            let symptom = format!(
+                "server {server} can connect to server {own}, but connections in the other direction fail ({reason}): every \
+                 member must accept connections on its peer port; check firewalls, NAT and the address in its server.N line"
+            );
+            broken.insert([own.min(server), own.max(server)], symptom);
         }
         broken
     }

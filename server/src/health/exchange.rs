@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::board::micros;
+use super::diagnosis::{Diagnosis, LINK_SETTLED_MS};
 use super::messages::Message;
 use super::vitals::{Reports, Vitals};
 use super::{Health, clocks, connections, features, large_packets};
@@ -59,7 +60,7 @@ impl Health {
             self.readiness.settled().await;
             tokio::join!(
                 self.exchange(),
-                connections::keep(&self),
+                connections::test_regularly(&self),
                 large_packets::test_links(&self),
                 large_packets::test_suspect_links(&self)
             );
@@ -177,6 +178,23 @@ impl Health {
         vitals
     }
 
+    pub(crate) fn diagnosis(&self) -> Diagnosis {
+        let mut diagnosis = self.reports().diagnosis();
+        if self.readiness.is_settled() {
+            diagnosis.findings.extend(features::findings(self));
+        }
+        diagnosis
+    }
+
+    /// Returns why connections to `server` fail, if its own connections have kept delivering its reports meanwhile.
+    fn outbound_only(&self, server: u64) -> Option<(u64, String)> {
+        let (since, error) = self.peers.unreachable_since(server)?;
+        let report = self.board.report(server, Instant::now())?;
+        let is_settled =
+            report.at >= since.max(report.since) + Duration::from_millis(LINK_SETTLED_MS);
+        is_settled.then(|| (server, connections::reason(error)))
+    }
+
     pub(crate) fn reports(&self) -> Reports {
         let (now, own) = (self.raft.view(), self.own_vitals());
         let mut reports = Reports {
@@ -188,6 +206,9 @@ impl Health {
             },
             members: now.members().nodes().map(|(server, _)| *server).collect(),
             voters: now.voters(),
+            outbound_only: (now.others().into_iter())
+                .filter_map(|server| self.outbound_only(server))
+                .collect(),
             ..Reports::default()
         };
         self.board.fill(&mut reports, Instant::now());

@@ -59,8 +59,7 @@ pub(super) async fn test_suspect_links(health: &Health) {
 
 /// Returns true if large packets reach `server` and return from it.
 pub(crate) async fn test_link(health: &Health, server: u64) -> bool {
-    let peers = &health.echo_peers;
-    peers.set_members(&health.raft.view().others());
+    let peers = &health.peers.on_echo_lane();
     let echo = async |padding: &'static [u8]| {
         let padding = Bytes::from_static(padding);
         let message = Message::Echo(Echo { padding });

@@ -61,8 +61,6 @@ pub(crate) struct Health {
     dissent: Mutex<Option<digests::Dissent>>,
     recent: Recent,
     message_handler: OnceLock<messages::Handler>,
-    /// Separate connections for testing links with large packets.
-    echo_peers: Peers,
 
     server: u64,
     raft: Raft,
@@ -80,7 +78,7 @@ impl Health {
         readiness: &Arc<Readiness>,
         candidacy: &Arc<Candidacy>,
         placement: Placement,
-        versions: features::Versions,
+        features: features::Features,
         parts: &Resources<'_>,
     ) -> Self {
         let membership = Arc::clone(&readiness.membership);
@@ -88,12 +86,11 @@ impl Health {
             readiness: Arc::clone(readiness),
             board: Board::new(placement),
             memory: Mutex::default(),
-            features: features::Features::new(parts.server, versions),
+            features,
             wrong_clocks: Mutex::default(),
             dissent: Mutex::default(),
             recent: Recent::default(),
             message_handler: OnceLock::new(),
-            echo_peers: membership.peers.with_own_connections(),
             server: parts.server,
             raft: membership.raft.clone(),
             candidacy: Arc::clone(candidacy),

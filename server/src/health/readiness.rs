@@ -1,12 +1,11 @@
 //! Whether this server may serve clients: it has caught up, and a majority is in contact.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::liveness::Silence;
 use super::progress::Progress;
@@ -21,6 +20,16 @@ use crate::raft::types::{Membership, Stage};
 use crate::replica::outbox::OutOfService;
 use crate::system::ticks::next_tick;
 
+/// How this server's progress compares with that of its peers. `stalls.rs` decides it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lag {
+    None,
+    /// It is behind, but receives or applies entries. A request that waits for longer than this is better made elsewhere.
+    Slow(Duration),
+    /// It makes no progress, although a peer does.
+    Stalled,
+}
+
 /// The one owner of the question whether this server may serve.
 pub(crate) struct Readiness {
     pub(crate) progress: Progress,
@@ -28,7 +37,7 @@ pub(crate) struct Readiness {
     settled: watch::Sender<bool>,
     /// Why this server refuses all clients, even those that only read.
     pub(crate) service: watch::Sender<Option<OutOfService>>,
-    is_stalled: AtomicBool,
+    lag: watch::Sender<Lag>,
     /// The last contact with a quorum before the most recent partition.
     partitioned_after: Mutex<Option<Instant>>,
     pub(super) silence: Silence,
@@ -50,7 +59,7 @@ impl Readiness {
             progress,
             settled,
             service: watch::Sender::new(None),
-            is_stalled: AtomicBool::new(false),
+            lag: watch::Sender::new(Lag::None),
             partitioned_after: Mutex::default(),
             silence: Silence::default(),
             raft: reads.leader.raft.clone(),
@@ -126,11 +135,31 @@ impl Readiness {
 
     /// Returns true while this server makes no progress although a peer does.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.is_stalled.load(Relaxed)
+        *self.lag.borrow() == Lag::Stalled
     }
 
-    pub(crate) fn set_stalled(&self, is_stalled: bool) {
-        self.is_stalled.store(is_stalled, Relaxed);
+    /// Returns true while this server is catching up with its peers. It keeps its clients, but admits no others.
+    pub(crate) fn is_slow(&self) -> bool {
+        matches!(*self.lag.borrow(), Lag::Slow(_))
+    }
+
+    pub(super) fn set_lag(&self, lag: Lag) {
+        self.lag
+            .send_if_modified(|current| std::mem::replace(current, lag) != lag);
+    }
+
+    /// Resolves if this server is slow, and a request that begins now has waited too long. Cancel safe.
+    pub(crate) async fn until_request_is_overdue(&self) {
+        let (begun, mut lag) = (Instant::now(), self.lag.subscribe());
+        loop {
+            let current = *lag.borrow_and_update();
+            match current {
+                Lag::Slow(limit) if begun.elapsed() >= limit => return,
+                Lag::Slow(limit) => sleep_until(begun + limit).await,
+                // The sender is ours.
+                Lag::None | Lag::Stalled => drop(lag.changed().await),
+            }
+        }
     }
 
     /// Makes this server count as having no quorum until it has newer contact than `last_contact`.
@@ -209,6 +238,14 @@ impl Readiness {
         }
     }
 
+    /// While this server lags, each read index still counts as contact once it is applied. Runs until it is dropped.
+    async fn keep_requesting(&self) {
+        loop {
+            sleep(self.progress.interval).await;
+            self.reads.request(Vec::new()).await;
+        }
+    }
+
     /// Requests a read index again and again, and applies the log up to it.
     ///
     /// The first one settles the server: it has to apply that much before it serves. Its own log is
@@ -233,7 +270,11 @@ impl Readiness {
                 Some(ReadIndex { index, .. }) => {
                     let wait = self.raft.wait(None);
                     let applied = wait.applied_index_at_least(Some(index), "hear");
-                    applied.await.is_ok()
+                    tokio::select! {
+                        biased;
+                        applied = applied => applied.is_ok(),
+                        () = self.keep_requesting() => false,
+                    }
                 }
                 None => false,
             };

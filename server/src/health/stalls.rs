@@ -1,24 +1,29 @@
 //! Sends clients to other servers when this server cannot serve them and its peers can, or may be able to.
 //!
-//! Without this, clients would wait until the quorum-loss timeout, and lose their sessions or leases first. There are two cases:
+//! Without this, clients would wait until the quorum-loss timeout, and lose their sessions or leases first. There are three cases:
 //!
 //! - **A stall:** this follower's probe does not finish, and a peer's does. The cause may be a broken link to the leader, a link
-//!   that is too thin or drops large packets, or a disk that hangs. A leader that no quorum confirms counts as a follower.
+//!   that drops large packets, or a disk that hangs. A leader that no quorum confirms counts as a follower.
+//! - **Lag:** the same, but this server reaches the leader, and is receiving or applying entries. It sends away only the clients whose requests wait too
+//!   long, and admits no new ones. The quorum-loss timeout limits how far it may fall behind.
 //! - **A partition:** this server has no quorum, and the voters whose hosts it cannot reach could form one without it.
 //!
-//! Neither applies during an election, when a quorum of servers has exited or is paused, or when all servers are equally slow. No
+//! None applies during an election, when a quorum of servers has exited or is paused, or when all servers are equally slow. No
 //! peer does better then, so the clients stay.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use quorate_protocol::Zxid;
 use tokio::time::{Instant, sleep};
 
 use super::Health;
 use super::progress::{Probe, Progress, ServingPeer};
+use super::readiness::Lag;
 use crate::replica::outbox::Disconnect;
 use crate::system::ticks::{next_tick, tick};
 
@@ -28,12 +33,17 @@ const CHECKS_PER_PROBE: u32 = 4;
 const STALL_CHECKS: u32 = 6;
 /// Further checks for a server that is applying entries, because a burst of writes may have caused its lag.
 const LAG_CHECKS: u32 = 4;
+/// On a server that lags, a request may wait for this fraction of its session timeout. A lock holder sends one every third of
+/// the timeout and stops at two thirds, so as much time again remains for it to move.
+const SESSION_TIMEOUT_SHARE: u32 = 6;
 /// Attempts to reach each host within `STALL_CHECKS`, so that a lost packet is not taken for a partition.
 const CONNECT_ATTEMPTS: u32 = 3;
 
 /// The reason, for the log and the health checks.
 pub(crate) const STALLED: &str = "this server cannot reach the leader or keep up with its entries, and other servers can: \
     check its disk, its CPU and its link to the leader";
+pub(crate) const SLOW: &str = "this server is catching up with the leader's entries, and admits no new clients until then: if \
+    that lasts, check its disk, its CPU and the bandwidth of its link to the leader";
 
 /// Runs until it is dropped.
 pub(crate) async fn watch(health: &Health) {
@@ -45,6 +55,31 @@ pub(crate) async fn watch(health: &Health) {
         step: progress.interval / CHECKS_PER_PROBE,
     };
     tokio::join!(watcher.watch_probes(), watcher.watch_contact());
+}
+
+/// Notices whether entries arrive or are applied.
+struct Intake {
+    /// The last applied zxid, the entries that have been stored, and the bytes of those that are arriving.
+    counts: (Zxid, u64, u64),
+    changed_at: Instant,
+}
+
+impl Intake {
+    fn new(health: &Health) -> Self {
+        let stored = health.metrics.entries_from_leader.load(Relaxed);
+        let arriving = health.peers.traffic.receiving_bytes.load(Relaxed);
+        Self {
+            counts: (health.replica.last_zxid(), stored, arriving),
+            changed_at: Instant::now(),
+        }
+    }
+
+    fn update(&mut self, health: &Health) {
+        let now = Self::new(health);
+        if now.counts != self.counts {
+            *self = now;
+        }
+    }
 }
 
 struct Watcher<'a> {
@@ -65,7 +100,7 @@ impl Watcher<'_> {
     }
 
     /// Sleeps before the first check, so that a loop around it cannot spin.
-    async fn until(&self, is_reached: impl Fn() -> bool) {
+    async fn until(&self, mut is_reached: impl FnMut() -> bool) {
         loop {
             tick(self.step).await;
             if is_reached() {
@@ -89,17 +124,47 @@ impl Watcher<'_> {
             let Some(probe) = progress.unfinished_probe() else {
                 continue;
             };
-            tokio::select! {
+            let mut intake = Intake::new(self.health);
+            let has_finished = || {
+                intake.update(self.health);
+                progress.unfinished_probe() != Some(probe)
+            };
+            let allowance = tokio::select! {
                 biased;
-                () = self.until(|| progress.unfinished_probe() != Some(probe)) => continue,
-                () = self.peer_stays_ahead() => {}
-            }
+                () = self.until(has_finished) => continue,
+                allowance = self.peer_stays_ahead() => allowance,
+            };
             if progress.unfinished_probe() == Some(probe) {
-                self.health.readiness.set_stalled(true);
-                self.send_clients_away(STALLED);
-                self.stall_ends(probe).await;
-                self.health.readiness.set_stalled(false);
+                let mut recovery = pin!(self.stall_ends(probe));
+                tokio::select! {
+                    biased;
+                    () = self.lag_until_stalled(intake, allowance) => {
+                        self.health.readiness.set_lag(Lag::Stalled);
+                        self.send_clients_away(STALLED);
+                        recovery.await;
+                    }
+                    () = &mut recovery => {}
+                }
+                self.health.readiness.set_lag(Lag::None);
             }
+        }
+    }
+
+    /// Keeps the clients that can still be answered. Resolves when no entry has arrived or been applied for `allowance`, or
+    /// when no leader confirms this server: the sessions of clients that only read would then expire.
+    async fn lag_until_stalled(&self, mut intake: Intake, allowance: Duration) {
+        let (health, limit) = (self.health, allowance + self.step * LAG_CHECKS);
+        while intake.changed_at.elapsed() < allowance
+            && health.readiness.reads.failing_for() < limit
+        {
+            if !health.readiness.is_slow() {
+                tracing::warn!("{SLOW}");
+                health.readiness.set_lag(Lag::Slow(limit));
+            }
+            let limit = |session_timeout| limit.max(session_timeout / SESSION_TIMEOUT_SHARE);
+            health.replica.cut_overdue(limit, Disconnect::NoQuorum);
+            tick(self.step).await;
+            intake.update(health);
         }
     }
 
@@ -108,8 +173,8 @@ impl Watcher<'_> {
         self.step * STALL_CHECKS + 2 * self.health.log.sync_time() + peer.took
     }
 
-    /// Resolves when peers have been serving for longer than this server would need to do the same.
-    async fn peer_stays_ahead(&self) {
+    /// Resolves when peers have been serving for longer than this server would need to do the same. Returns that allowance.
+    async fn peer_stays_ahead(&self) -> Duration {
         let progress = self.progress;
         loop {
             tick(self.step).await;
@@ -127,7 +192,7 @@ impl Watcher<'_> {
                 }
                 let again = progress.first_serving_peer().await;
                 if again.is_some_and(|again| again.term == peer.term) {
-                    return;
+                    return allowance;
                 }
             }
             sleep(progress.interval).await;
@@ -185,7 +250,7 @@ impl Watcher<'_> {
     }
 
     /// Resolves when the voters whose hosts do not respond form a quorum. A host responds even if its server has exited or is
-    /// paused.
+    /// paused, and a server's lanes work even if its host accepts no new connections.
     async fn quorum_is_out_of_reach(&self) {
         let (raft, peers) = (&self.health.raft, &self.health.peers);
         loop {
@@ -206,12 +271,17 @@ impl Watcher<'_> {
                 .flat_map(|voter| (0..CONNECT_ATTEMPTS).map(move |attempt| (*voter, attempt)))
                 .map(reach)
                 .collect();
-            let mut over = pin!(self.wait(window));
+            let (begun, mut over) = (Instant::now(), pin!(self.wait(window)));
             while raft.view().is_quorum(&silent) {
                 tokio::select! {
                     biased;
                     Some(reached) = attempts.next() => silent.retain(|voter| Some(*voter) != reached),
-                    () = &mut over => return,
+                    () = &mut over => {
+                        silent.retain(|voter| !peers.has_progress_since(*voter, begun));
+                        if raft.view().is_quorum(&silent) {
+                            return;
+                        }
+                    }
                 }
             }
         }

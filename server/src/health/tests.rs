@@ -185,6 +185,18 @@ fn a_link_is_blamed_only_if_both_of_its_ends_work() {
 }
 
 #[test]
+fn the_link_of_a_member_that_can_only_dial_out_is_blamed_and_not_its_cpu() {
+    let mut reports = ensemble(&[1; 3]);
+    reports.connect_all(3, None);
+    let member = reports.of(3);
+    member.links.clear();
+    (member.is_settled, member.behind_ms, member.has_unapplied) = (false, MINUTE_MS, true);
+    reports.outbound_only.insert(3, "no answer".to_owned());
+    assert_eq!(reports.blamed(), [(Culprit::Link, vec![1, 3], true)]);
+    assert!(reports.explanations().contains("no answer"));
+}
+
+#[test]
 fn links_that_keep_dropping_large_packets_are_blamed_although_neither_end_leads() {
     let mut reports = ensemble(&[1; 3]);
     reports.fail_tests(2, 3, 1);

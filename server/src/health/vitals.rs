@@ -148,6 +148,8 @@ pub(crate) struct Reports {
     pub(crate) vitals: BTreeMap<u64, Vitals>,
     /// The last reported zone and leader priority, also of servers that are down now.
     pub(crate) placements: BTreeMap<u64, Placement>,
+    /// The members that keep connecting to this server, but that it cannot connect to, and why.
+    pub(crate) outbound_only: BTreeMap<u64, String>,
 }
 
 impl Reports {

@@ -49,7 +49,7 @@ use crate::raft::leadership::Leadership;
 use crate::raft::quorum_contact::QuorumContact;
 use crate::raft::start::Resources;
 use crate::raft::timings::{LISTED_WITHIN, RETRY};
-use crate::raft::types::Membership;
+use crate::raft::types::{Membership, Stage};
 use crate::raft::zxids::Zxids;
 use crate::raft::{Author, applier, compaction};
 use crate::replica::Replica;
@@ -77,6 +77,15 @@ impl MemberRules {
     /// Returns true if clients have changed the members, so that the lines no longer count.
     pub(crate) fn is_by_reconfig(&self, now: &Membership) -> bool {
         self.reconfig_enabled && seats::was_reconfigured(now) && !self.lines.is_empty()
+    }
+}
+
+/// A program that embeds a server can hold on to its parts after the shutdown. Those must not keep calling its peers.
+struct StopsDialling<'a>(&'a Peers);
+
+impl Drop for StopsDialling<'_> {
+    fn drop(&mut self) {
+        self.0.keep_lanes_open(None);
     }
 }
 
@@ -199,6 +208,7 @@ impl Cluster {
     /// server is standalone.
     async fn follow_membership(self: Arc<Self>) {
         let mut changes = self.raft.changes();
+        let _stops_dialling = StopsDialling(&self.peers);
         loop {
             let now = self.raft.view();
             let others = now.others();
@@ -214,6 +224,11 @@ impl Cluster {
                 self.peers.book().set_agreed(addresses);
                 self.peers.set_members(&others);
             }
+            let own = now.members().get_node(&now.server);
+            let is_member = own.is_some_and(|it| it.stage != Stage::Leaving) && !others.is_empty();
+            let voters = now.voters();
+            self.peers
+                .keep_lanes_open(is_member.then_some((now.server, &voters)));
             if !changes.next().await {
                 return;
             }

@@ -1,14 +1,13 @@
 //! The dialling side: connects to other servers and sends requests.
 //!
-//! Connections are made when needed, unless a spare one is open. A separate task
-//! connects, so that a caller who gives up does not interrupt a handshake. After a failure a lane
-//! waits for `RETRY_PAUSE`, so that a server that returns is found soon.
+//! Each peer has one [`Link`], which owns the connections to it. Raft and the other users borrow its lanes.
 
 mod connection;
 mod control_lane;
 mod forward_stream;
+mod link;
+pub(super) mod link_state;
 mod rpc_lane;
-mod spares;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,18 +19,20 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub use self::forward_stream::ForwardStream;
 pub use self::rpc_lane::RpcLane;
 
 use self::connection::{
-    Connection, HANDSHAKE_PATIENCE, NOT_AT_REMEMBERED_ADDRESS, Target, connect, dial, dial_once,
-    is_host_reachable, is_port_closed, lost, read_answer,
+    Connection, HANDSHAKE_PATIENCE, NOT_AT_REMEMBERED_ADDRESS, Target, connect, is_host_reachable,
+    is_port_closed, lost, read_answer,
 };
 use self::control_lane::{PendingRequest, REQUESTS_MAX, control_lane};
-use self::forward_stream::FORWARD_STALL_MAX;
+use self::link::Link;
+use self::link_state::PROGRESS_TIMEOUT;
 use super::names::{LookupFault, Names};
+use super::reports::LaneId;
 use super::traffic::{PeerTraffic, Traffic};
 use super::wire::{
     self, FrameReader, FrameWriter, Kind, Lane, PeerIdentity, PeerRequest, PeerResponse, Probe,
@@ -40,14 +41,6 @@ use super::wire::{
 use super::{AddressBook, PeerError, PeerPolicy};
 use crate::security::tls::PeerTls;
 use crate::system::network::{Network, ReadHalf, WriteHalf};
-
-/// Pause of a lane after a failed attempt.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A connection with an open request is closed after so long without any message. That is two and a
-/// half times the interval at which a busy server reports.
-pub(super) const SILENCE_MAX: Duration = Duration::from_millis(1250);
-/// How often a server reports that it still works on a request.
-pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A further condition that the process at the other end of a lane must meet before anything is sent to it.
 pub(crate) trait HostCheck: std::fmt::Debug + Send + Sync {
@@ -63,13 +56,16 @@ pub struct Peers {
     names: Arc<Names>,
     tls: Option<Arc<PeerTls>>,
     known: Arc<Mutex<BTreeMap<u64, KnownPeer>>>,
+    /// The lane for this handle's requests.
+    request_lane: LaneId,
     pub(crate) traffic: Arc<Traffic>,
 }
 
 #[derive(Clone, Debug)]
 struct KnownPeer {
-    target: Arc<Target>,
+    link: Arc<Link>,
     control: mpsc::Sender<PendingRequest>,
+    echo: mpsc::Sender<PendingRequest>,
 }
 
 impl Peers {
@@ -85,6 +81,7 @@ impl Peers {
             names: Arc::default(),
             tls: None,
             known: Arc::default(),
+            request_lane: LaneId::Control,
             traffic: Arc::default(),
         }
     }
@@ -117,29 +114,53 @@ impl Peers {
         }
     }
 
-    /// Opens a spare connection for a lane in the background, unless it has one. The term is that of the handshake.
-    pub(crate) fn dial_ahead(&self, server: u64, lane: Lane, term: u64) {
-        let Ok(KnownPeer { target, .. }) = self.find(server) else {
-            return;
-        };
-        let (policy, to) = (Arc::clone(&self.policy), Arc::downgrade(&target));
-        let dial = async move {
-            let to = to.upgrade()?;
-            dial_once(&*policy, &to, lane, term, None).await.ok()
-        };
-        target.spares.prepare((lane, term), &target.traffic, dial);
+    /// Keeps the lanes to the members open that this server would need after any election, until the next call. `None` leaves
+    /// all lanes to be dialled on request.
+    pub(crate) fn keep_lanes_open(&self, own_and_voters: Option<(u64, &BTreeSet<u64>)>) {
+        for (server, known) in &*self.known.lock() {
+            let mut lanes = Vec::new();
+            if let Some((own, voters)) = own_and_voters {
+                lanes.push(LaneId::Control);
+                if voters.contains(&own) {
+                    lanes.extend([LaneId::Heartbeat, LaneId::Replication]);
+                }
+                lanes.extend(voters.contains(server).then_some(LaneId::Forward));
+            }
+            known.link.set_standing(&lanes);
+        }
     }
 
-    /// Tests that a new connection to `server` can be opened. That connection becomes the spare one for heartbeats.
+    /// Returns true if `server` has proved since that time that the link to it works in both directions.
+    pub(crate) fn has_progress_since(&self, server: u64, since: Instant) -> bool {
+        self.find(server)
+            .is_ok_and(|known| known.link.progress_at() >= Some(since))
+    }
+
+    /// If no connection to `server` works and none can be opened, returns since when, and why.
+    pub(crate) fn unreachable_since(&self, server: u64) -> Option<(Instant, PeerError)> {
+        self.find(server).ok()?.link.unreachable_since()
+    }
+
+    /// Tests that a new connection to `server` can be opened.
     ///
     /// # Errors
     ///
-    /// [`PeerError`]; the previous spare connection is kept.
+    /// [`PeerError`].
     pub(crate) async fn test_connection(&self, server: u64) -> Result<(), PeerError> {
-        let target = self.find(server)?.target;
-        let connection = dial_once(&*self.policy, &target, Lane::Heartbeat, 0, None).await?;
-        target.spares.replace((Lane::Heartbeat, 0), connection);
-        Ok(())
+        let link = self.find(server)?.link;
+        let dialled = link.target().handshake(Lane::Heartbeat, 0).await;
+        dialled.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// Prepares the lanes to a peer of an earlier release for the next election. Without reports, an idle lane can die
+    /// unnoticed, and a release before 0.4.0 accepts writes only for the term of the handshake. `next_term` is `None` for the leader.
+    pub(crate) fn renew_unmonitored_lanes(&self, server: u64, next_term: Option<u64>) {
+        if let Ok(KnownPeer { link, .. }) = self.find(server) {
+            link.renew_if_unmonitored(LaneId::Heartbeat);
+            if next_term.is_some_and(|term| link.set_term(term)) {
+                link.renew_if_unmonitored(LaneId::Forward);
+            }
+        }
     }
 
     /// Returns what is wrong with the lookups of the host names of `server`.
@@ -165,10 +186,10 @@ impl Peers {
         }
     }
 
-    /// A handle that shares no connection with this one. It knows no members yet.
-    pub(crate) fn with_own_connections(&self) -> Self {
+    /// A handle whose requests have a lane of their own, for tests with large packets.
+    pub(crate) fn on_echo_lane(&self) -> Self {
         Self {
-            known: Arc::default(),
+            request_lane: LaneId::Echo,
             ..self.clone()
         }
     }
@@ -185,32 +206,33 @@ impl Peers {
 
     /// Sets the members. Requests to others fail from now on, except on open lanes.
     pub fn set_members(&self, servers: &BTreeSet<u64>) {
-        self.known
-            .lock()
-            .retain(|server, _| servers.contains(server));
+        self.known.lock().retain(|server, known| {
+            if !servers.contains(server) {
+                known.link.set_standing(&[]);
+            }
+            servers.contains(server)
+        });
         for server in servers {
             self.learn(*server);
         }
     }
 
-    fn learn(&self, server: u64) -> Arc<Target> {
+    fn learn(&self, server: u64) -> Arc<Link> {
         let mut known = self.known.lock();
-        if let Some(known) = known.get(&server) {
-            return Arc::clone(&known.target);
-        }
-        let target = self.target(server);
-        let (control, requests) = mpsc::channel(REQUESTS_MAX);
-        crate::system::tasks::spawn(control_lane(
-            Arc::clone(&self.policy),
-            Arc::clone(&target),
-            requests,
-        ));
-        let entry = KnownPeer {
-            target: Arc::clone(&target),
-            control,
-        };
-        known.insert(server, entry);
-        target
+        let known = known.entry(server).or_insert_with(|| {
+            let link = Link::new(self.target(server), true);
+            let [control, echo] = [LaneId::Control, LaneId::Echo].map(|id| {
+                let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+                crate::system::tasks::spawn(control_lane(Arc::clone(&link), id, requests));
+                sender
+            });
+            KnownPeer {
+                link,
+                control,
+                echo,
+            }
+        });
+        Arc::clone(&known.link)
     }
 
     fn target(&self, server: u64) -> Arc<Target> {
@@ -222,9 +244,40 @@ impl Peers {
         known.ok_or(PeerError::Unknown(server))
     }
 
-    /// A lane to `server`, for requests that are answered in order.
+    /// A lane to `server`, for requests that are answered in order. It has a connection of its own.
     pub fn lane(&self, server: u64, lane: Lane) -> RpcLane {
-        RpcLane::new(Arc::clone(&self.policy), self.learn(server), lane)
+        let target = Arc::clone(self.learn(server).target());
+        RpcLane::new(Link::new(target, false), lane.into(), None)
+    }
+
+    /// Like [`Peers::lane`], but borrows the connection that stays open between terms. The peer must pass `check` each time.
+    pub(crate) fn shared_lane(
+        &self,
+        server: u64,
+        lane: Lane,
+        check: Arc<dyn HostCheck>,
+    ) -> RpcLane {
+        RpcLane::new(self.learn(server), lane.into(), Some(check))
+    }
+
+    /// Opens a connection for one snapshot.
+    ///
+    /// # Errors
+    ///
+    /// [`PeerError`]. Nothing was sent.
+    pub(crate) async fn open_for_snapshot(
+        &self,
+        server: u64,
+        check: &dyn HostCheck,
+    ) -> Result<(FrameReader<ReadHalf>, FrameWriter<WriteHalf>), PeerError> {
+        let target = Arc::clone(self.learn(server).target());
+        let (connection, host) = match target.handshake(Lane::Snapshot, 0).await {
+            Ok(dialled) => dialled,
+            Err(failure) => return Err(target.on_dial_failed(failure, Some(check)).await),
+        };
+        let checked = target.check_host(host, Some(check)).await;
+        checked.map_err(|refusal| target.on_refused(refusal))?;
+        Ok((connection.reader, connection.writer))
     }
 
     /// Sends a request to `server` on its control lane, where requests do not wait for each other.
@@ -273,7 +326,12 @@ impl Peers {
         patience: Duration,
     ) -> Result<A, PeerError> {
         let known = self.find(server)?;
-        let patience = patience + known.target.traffic.round_trip();
+        let traffic = &known.link.target().traffic;
+        let patience = patience + traffic.round_trip();
+        let lane = match self.request_lane {
+            LaneId::Echo => &known.echo,
+            _ => &known.control,
+        };
         let body = rmp_serde::to_vec(message).map_err(|error| lost(server, error))?;
         let (answer, answered) = oneshot::channel();
         let ask = PendingRequest {
@@ -283,24 +341,22 @@ impl Peers {
             answer,
         };
         let asked = async {
-            known
-                .control
-                .send(ask)
+            lane.send(ask)
                 .await
                 .map_err(|_| PeerError::Unknown(server))?;
             answered
                 .await
                 .map_err(|_| lost(server, "this server is stopping"))?
         };
-        known.target.traffic.on_request();
+        traffic.on_request();
         let frame = timeout(patience, asked)
             .await
             .map_err(|_| PeerError::Late { server, patience })??;
-        known.target.traffic.on_response();
+        traffic.on_response();
         read_answer(server, &frame, expected)
     }
 
-    /// Opens a stream for this server's writes to `server`, as the leader of `term`.
+    /// Opens a stream for this server's writes to `server`, as the leader of `term`. It has a connection of its own.
     ///
     /// # Errors
     ///
@@ -311,27 +367,29 @@ impl Peers {
         term: u64,
         patience: Duration,
     ) -> Result<ForwardStream, PeerError> {
-        let known = self.find(server)?;
-        let patience = known.target.with_round_trips(patience);
-        let dialled = dial(&self.policy, &known.target, Lane::Forward, term, None);
-        let connection = timeout(patience, dialled)
-            .await
-            .map_err(|_| PeerError::Late { server, patience })??;
-        let stall_max = known.target.with_round_trips(FORWARD_STALL_MAX);
-        Ok(ForwardStream {
-            server,
-            term,
-            connection,
-            target: Arc::clone(&known.target),
-            stall_max,
-        })
+        let target = Arc::clone(self.find(server)?.link.target());
+        ForwardStream::open(Link::new(target, false), term, patience).await
+    }
+
+    /// Like [`Peers::open_forward`], but borrows the connection that stays open between terms.
+    ///
+    /// # Errors
+    ///
+    /// [`PeerError`]; at the latest after `patience` plus the measured round trips.
+    pub(crate) async fn shared_forward(
+        &self,
+        server: u64,
+        term: u64,
+        patience: Duration,
+    ) -> Result<ForwardStream, PeerError> {
+        ForwardStream::open(self.find(server)?.link, term, patience).await
     }
 
     /// Whether no process listens where `server` should, as the machines there say themselves. Without an answer
     /// that is not known, and this is `false`.
     pub async fn is_port_closed(&self, server: u64) -> bool {
         match self.find(server) {
-            Ok(known) => is_port_closed(&known.target).await,
+            Ok(known) => is_port_closed(known.link.target()).await,
             Err(_) => false,
         }
     }
@@ -404,7 +462,7 @@ impl Peers {
             .map_err(broken)?;
         loop {
             let frame = timeout(
-                target.with_round_trips(SILENCE_MAX),
+                target.with_round_trips(PROGRESS_TIMEOUT),
                 connection.reader.next(),
             )
             .await

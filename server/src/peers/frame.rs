@@ -137,7 +137,7 @@ pub enum Kind {
     Status = 10,
     /// The request failed, with the reason as text.
     Failed = 6,
-    /// The request is still being worked on.
+    /// The request is still being worked on. From protocol version 4, also a progress report or the claim of a lane.
     Busy = 7,
 
     Append = 16,
@@ -315,6 +315,7 @@ pub struct FrameReader<R> {
     framing: Framing,
     traffic: Option<Arc<PeerTraffic>>,
     progress: Option<Arc<AtomicU64>>,
+    read_bytes: u64,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
@@ -326,6 +327,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             framing: Framing::Plain,
             traffic: None,
             progress: None,
+            read_bytes: 0,
         }
     }
 
@@ -336,6 +338,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Counts the bytes that are read from now on.
     pub(super) fn count_in(&mut self, traffic: &Arc<PeerTraffic>) {
         self.traffic = Some(Arc::clone(traffic));
+    }
+
+    /// The number of bytes that have arrived since the handshake.
+    pub(super) fn read_bytes(&self) -> u64 {
+        self.read_bytes
     }
 
     /// Keeps `gauge` at the number of bytes that have arrived of the next frame.
@@ -366,7 +373,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Allows the longest frames from now on.
     pub fn handshake_done(&mut self) {
-        self.limit = FRAME_BYTES_MAX;
+        (self.limit, self.read_bytes) = (FRAME_BYTES_MAX, self.buffer.len() as u64);
     }
 
     /// The next frame; `None` at the end of the stream. Cancel safe: what was read is kept.
@@ -386,6 +393,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 self.buffer.reserve(missing.max(READ_BYTES_MIN));
             }
             let read = self.io.read_buf(&mut self.buffer).await?;
+            self.read_bytes += read as u64;
             if let Some(traffic) = &self.traffic {
                 traffic.received_bytes.fetch_add(read as u64, Relaxed);
             }
@@ -472,6 +480,7 @@ pub struct FrameWriter<W> {
     buffer: BytesMut,
     framing: Framing,
     traffic: Option<Arc<PeerTraffic>>,
+    written_bytes: u64,
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
@@ -481,6 +490,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
             buffer: BytesMut::new(),
             framing: Framing::Plain,
             traffic: None,
+            written_bytes: 0,
         }
     }
 
@@ -496,6 +506,15 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     /// Counts the bytes that are written from now on.
     pub(super) fn count_in(&mut self, traffic: &Arc<PeerTraffic>) {
         self.traffic = Some(Arc::clone(traffic));
+    }
+
+    /// The number of bytes that were written since [`Self::count_in`], or are still queued.
+    pub(super) fn queued_bytes(&self) -> u64 {
+        self.written_bytes + self.buffer.len() as u64
+    }
+
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.buffer.len()
     }
 
     /// Queues a frame for the next [`Self::flush`].
@@ -572,6 +591,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         }
         if let Some(traffic) = &self.traffic {
             traffic.sent_bytes.fetch_add(written as u64, Relaxed);
+            self.written_bytes += written as u64;
         }
         Ok(())
     }

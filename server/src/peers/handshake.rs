@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 /// The oldest and the newest protocol version of this program. In the second, entries and snapshots may hold the
-/// key-value store. In the third, frames have checksums.
-pub const VERSIONS: (u16, u16) = (1, 3);
+/// key-value store. In the third, frames have checksums. In the fourth, receivers report their progress.
+pub const VERSIONS: (u16, u16) = (1, 4);
 
 /// The purpose of a connection. Each lane has its own TCP connection, so that none waits for
 /// another. The numbers are sent, so they must not change.

@@ -2,6 +2,7 @@
 //!
 //! Each connection has one task, and their number is bounded.
 
+mod inbound;
 mod lanes;
 
 use std::collections::BTreeMap;
@@ -17,10 +18,11 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::lanes::ForwardStreams;
+use self::inbound::{Claims, Inbound};
 use super::extension::{self, Extended};
 use super::frame::{self, Framing};
 use super::peer_processes::{self, Connected, PeerProcesses};
+use super::reports::has_reports;
 use super::wire::{
     self, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, PeerResponse, Probe, Refusal,
     RefusalCode, Rejoin, ServerStatus, StatusAsked, VERSIONS, Welcome, WireError,
@@ -34,7 +36,7 @@ use crate::system::tasks::on_this_host;
 
 /// How long a connection may take to identify itself.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
-/// Connections at once. Six other servers with their lanes and spare connections need 60. The rest is for connections
+/// Connections at once. Six other servers with their lanes need at most 60. The rest is for connections
 /// that only one side has given up, and for strangers.
 const CONNECTIONS_MAX: usize = 512;
 /// Connections waiting to be accepted.
@@ -53,7 +55,7 @@ pub struct PeerPort<S> {
     links: Links,
     /// Set once the Raft library runs.
     service: OnceLock<Arc<S>>,
-    forwards: ForwardStreams,
+    claims: Claims,
     /// The last refusal of each server, so that it is logged once.
     refused: Mutex<BTreeMap<u64, String>>,
     refusals: LogLimit,
@@ -87,7 +89,7 @@ impl<S: Service> PeerPort<S> {
             server,
             links,
             service: OnceLock::new(),
-            forwards: ForwardStreams::default(),
+            claims: Claims::default(),
             refused: Mutex::default(),
             refusals: LogLimit::default(),
             runs: Arc::default(),
@@ -314,6 +316,7 @@ impl<S: Service> PeerPort<S> {
         mut writer: Writer,
         address: SocketAddr,
     ) -> Result<(), Ended> {
+        let claimant = self.claims.register(hello.from.server);
         let _connected = match self.shake_hands(&hello, &mut writer, address).await {
             Ok(connected) => connected,
             Err(ended) => {
@@ -337,8 +340,10 @@ impl<S: Service> PeerPort<S> {
             reader.count_in(&traffic);
             writer.count_in(&traffic);
         }
+        let has_reports = has_reports(agreed_version(&hello), hello.lane);
+        let inbound = Inbound::new((reader, writer), claimant, has_reports);
         match self.service.get() {
-            Some(service) => lanes::serve(service, &self.forwards, &hello, reader, writer).await,
+            Some(service) => lanes::serve(service, &hello, inbound).await,
             None => Ok(()),
         }
     }

@@ -4,7 +4,7 @@
 //! snapshot delays no heartbeat. In the handshake both sides identify themselves, and either may
 //! refuse ([`PeerPolicy`]), with a reason that both log once. This module knows neither Raft nor
 //! the contents of commands: it carries the structs of [`wire`] from one [`Service`] to another.
-//! Every wait has a timeout, so a peer that hangs costs no task for long.
+//! `dialer/link_state.rs` decides when a connection is replaced.
 
 mod address_book;
 pub mod dialer;
@@ -16,6 +16,7 @@ pub mod links;
 pub mod listener;
 pub(crate) mod names;
 mod peer_processes;
+mod reports;
 #[cfg(test)]
 mod tests;
 pub(crate) mod traffic;

@@ -3,8 +3,8 @@
 //! A copy of a data directory or of a machine is a second process with the same id, data and vote.
 //! If both counted as one server, two leaders could be elected. Each process draws a number at its
 //! start, which tells them apart. The one that answers at the server's address is the server. If
-//! none answers there, the server may have moved: then the connected one stays, for as long as
-//! connections of a process that has ended may still look open.
+//! none answers there, the server may have moved: then the connected one stays for a few
+//! seconds more.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use super::wire::{
     PeerIdentity, PeerResponse, Refusal, RefusalCode, Rejoin, Standing, StatusAsked,
 };
 
-/// By then the connections of a process that has ended are closed.
+/// How long a connected process keeps out another one. The connections of a machine that has failed can look open for longer.
 const OLD_CONNECTIONS_PATIENCE: Duration = Duration::from_secs(5);
 /// The least time that a server gets to respond at its address. The process that connects waits for a second.
 const PATIENCE: Duration = Duration::from_millis(400);

@@ -15,6 +15,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::dialer::HostCheck;
+use super::dialer::link_state::PROGRESS_TIMEOUT;
 use super::listener::PeerPort;
 use super::wire::{FrameReader, FrameWriter, Hello, Kind, Standing, VERSIONS, send_first_frame};
 use super::*;
@@ -34,6 +36,7 @@ struct TestPolicy {
     me: Option<PeerIdentity>,
     refuses: Mutex<Option<Refusal>>,
     handshakes: Mutex<usize>,
+    newest_version: u16,
 }
 
 impl TestPolicy {
@@ -47,6 +50,7 @@ impl TestPolicy {
             }),
             refuses: Mutex::default(),
             handshakes: Mutex::default(),
+            newest_version: VERSIONS.1,
         })
     }
 }
@@ -59,6 +63,10 @@ impl PeerPolicy for TestPolicy {
     fn admit(&self, _: PeerIdentity) -> Result<(), Refusal> {
         *self.handshakes.lock() += 1;
         self.refuses.lock().clone().map_or(Ok(()), Err)
+    }
+
+    fn versions(&self) -> (u16, u16) {
+        (VERSIONS.0, self.newest_version)
     }
 
     fn probed(&self, probe: Probe) -> Probed {
@@ -226,6 +234,14 @@ async fn host() -> Host {
 async fn host_and_peers() -> (Host, Peers) {
     let host = host().await;
     let peers = peers(&TestPolicy::of(1), &host.address);
+    (host, peers)
+}
+
+/// The same, if server 1 supports no later version of the protocol.
+async fn host_and_peers_of_version(newest_version: u16) -> (Host, Peers) {
+    let (host, mut policy) = (host().await, TestPolicy::of(1));
+    Arc::get_mut(&mut policy).unwrap().newest_version = newest_version;
+    let peers = peers(&policy, &host.address);
     (host, peers)
 }
 
@@ -540,7 +556,7 @@ async fn a_question_may_take_long() {
     let begun = Instant::now();
     let asking = tokio::spawn(async move { ask(&peers, &[0], PATIENCE).await });
     host.held.recv().await.unwrap();
-    tokio::time::sleep_until(begun + dialer::SILENCE_MAX * 2).await;
+    tokio::time::sleep_until(begun + PROGRESS_TIMEOUT * 2).await;
     host.service.release.notify_one();
     asking.await.unwrap().unwrap();
 }
@@ -607,26 +623,73 @@ async fn a_hung_server_costs_a_deadline_and_no_more() {
     assert!(begun.elapsed() < Duration::from_secs(3));
 }
 
-/// Does the handshake and then says nothing, like a stopped server or a cut link.
-#[tokio::test]
-async fn a_server_that_falls_silent_is_dialled_again() {
-    let (host, peers) = host_and_peers().await;
-    let mut lane = peers.lane(2, Lane::Heartbeat);
-    let call_timeout = Duration::from_millis(50);
-    let begun = Instant::now();
-    // None of these is answered. After a while they are sent on a new connection.
-    for reconnects in 1..=2_u8 {
-        let mut waited = Duration::ZERO;
-        while *host.policy.handshakes.lock() <= usize::from(reconnects) {
-            assert!(waited < dialer::SILENCE_MAX, "the lane did not reconnect");
-            assert_eq!(
-                call(&mut lane, 0, call_timeout).await,
-                Err(late(call_timeout))
-            );
-            waited += call_timeout;
-        }
-        assert!(begun.elapsed() >= dialer::SILENCE_MAX / 2 * u32::from(reconnects));
+/// Admits the host until it is told to refuse.
+#[derive(Debug, Default)]
+struct TestCheck(Mutex<Option<Refusal>>);
+
+impl HostCheck for TestCheck {
+    fn check(&self, _: PeerIdentity) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(std::future::ready(
+            self.0.lock().clone().map_or(Ok(()), Err),
+        ))
     }
+}
+
+#[tokio::test]
+async fn a_lane_outlasts_its_borrowers_and_each_of_them_checks_the_host() {
+    let (host, peers) = host_and_peers().await;
+    let check = Arc::new(TestCheck::default());
+    let borrow = || peers.shared_lane(2, Lane::Replication, Arc::clone(&check) as _);
+    let (mut first, mut second) = (borrow(), borrow());
+    call(&mut first, 1, PATIENCE).await.unwrap();
+    // Only the existing connection works from now on.
+    *host.policy.refuses.lock() = Some(Refusal::new(RefusalCode::Starting, "no"));
+    assert_eq!(call(&mut second, 3, PATIENCE).await, Ok(up_to(3)));
+    let taken_over = call(&mut first, 4, PATIENCE).await.unwrap_err();
+    assert!(taken_over.is_unsent(), "{taken_over}");
+    drop(second);
+
+    for code in [RefusalCode::Starting, RefusalCode::ReusedId] {
+        assert_eq!(call(&mut borrow(), 5, PATIENCE).await, Ok(up_to(5)));
+        let refusal = Refusal::new(code, "another data directory");
+        *check.0.lock() = Some(refusal.clone());
+        assert_eq!(refusal_of(call(&mut borrow(), 6, PATIENCE).await), refusal);
+        *check.0.lock() = None;
+    }
+    assert_eq!(
+        refusal_of(call(&mut borrow(), 7, PATIENCE).await).reason,
+        "no"
+    );
+}
+
+#[tokio::test]
+async fn the_next_borrower_gets_no_response_to_an_abandoned_request() {
+    let (mut host, peers) = host_and_peers().await;
+    let borrow = || peers.shared_lane(2, Lane::Replication, Arc::new(TestCheck::default()));
+    let mut first = borrow();
+    tokio::select! {
+        _ = host.held.recv() => {}
+        answered = call(&mut first, 0, PATIENCE) => panic!("{answered:?}"),
+    }
+    *host.policy.refuses.lock() = Some(Refusal::new(RefusalCode::Starting, "no"));
+    drop(first);
+    let mut second = borrow();
+    let sent = second.send(Kind::Append, &append(9)).await.unwrap();
+    host.service.release.notify_one();
+    let response = second.response(Kind::Appended, PATIENCE).await;
+    assert_eq!(response, Ok((sent, up_to(9))));
+}
+
+/// Without reports, a held response cannot be told from a lost one.
+#[tokio::test]
+async fn a_server_of_an_earlier_release_that_falls_silent_is_dialled_again() {
+    let (mut host, peers) = host_and_peers_of_version(3).await;
+    let (mut lane, begun) = (peers.lane(2, Lane::Heartbeat), Instant::now());
+    let error = call(&mut lane, 0, PATIENCE).await.unwrap_err();
+    assert!(matches!(error, PeerError::Lost { .. }), "{error}");
+    assert!(begun.elapsed() >= PROGRESS_TIMEOUT);
+    host.held.recv().await.unwrap();
+    assert_eq!(call(&mut lane, 1, PATIENCE).await, Ok(up_to(1)));
 }
 
 #[tokio::test]
@@ -728,19 +791,30 @@ async fn forwarded_writes_arrive_in_order_with_their_term() {
 }
 
 #[tokio::test]
-async fn a_spare_connection_forwards_writes_for_a_later_term_but_not_for_an_earlier_one() {
-    for (term, expected_handshakes) in [(8, 1), (10, 1), (7, 2)] {
-        let (mut host, peers) = host_and_peers().await;
-        peers.dial_ahead(2, Lane::Forward, 8);
-        while peers.traffic_with(2).identity().is_none() {
-            tokio::task::yield_now().await;
+async fn one_connection_forwards_the_writes_of_consecutive_terms() {
+    for version in [3, VERSIONS.1] {
+        let (mut host, peers) = host_and_peers_of_version(version).await;
+        for term in [8, 8, 10] {
+            let mut stream = peers.shared_forward(2, term, PATIENCE).await.unwrap();
+            stream.send(&[Bytes::from_static(b"x")]).await.unwrap();
+            assert_eq!(host.forwarded.recv().await.unwrap().1, term);
         }
-        peers.dial_ahead(2, Lane::Forward, term.max(8));
-        let mut stream = peers.open_forward(2, term, PATIENCE).await.unwrap();
-        stream.send(&[Bytes::from_static(b"x")]).await.unwrap();
-        assert_eq!(host.forwarded.recv().await.unwrap().1, term);
-        assert_eq!(*host.policy.handshakes.lock(), expected_handshakes);
+        assert_eq!(*host.policy.handshakes.lock(), 1);
     }
+}
+
+#[tokio::test]
+async fn writes_that_arrive_late_on_an_older_connection_are_not_taken() {
+    let (mut host, peers) = host_and_peers().await;
+    let mut old = peers.open_forward(2, 8, PATIENCE).await.unwrap();
+    let mut new = peers.open_forward(2, 8, PATIENCE).await.unwrap();
+    new.send(&[Bytes::from_static(b"marker")]).await.unwrap();
+    host.forwarded.recv().await.unwrap();
+    old.send(&[Bytes::from_static(b"late")]).await.unwrap();
+    timeout(PATIENCE, old.ended()).await.unwrap();
+    new.send(&[Bytes::from_static(b"resent")]).await.unwrap();
+    let (_, _, commands) = host.forwarded.recv().await.unwrap();
+    assert_eq!(commands, [b"resent".as_slice()]);
 }
 
 /// Resolves every name to one address until its name server fails. Connections reach `machine`.
@@ -802,6 +876,7 @@ async fn a_remembered_address_reaches_only_the_data_directory_that_was_met_there
             me,
             refuses: Mutex::new(refusal),
             handshakes: Mutex::default(),
+            newest_version: VERSIONS.1,
         });
         let successor = host_as(policy, Links::default(), None).await;
         successor.port.open(Arc::clone(&successor.service));

@@ -75,8 +75,6 @@ pub(crate) struct Traffic {
 pub(crate) struct PeerTraffic {
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) received_bytes: AtomicU64,
-    /// The open connections cannot be replaced: new ones have failed although the peer was running.
-    pub(crate) is_irreplaceable: AtomicBool,
     /// Connections to the peer that could not be made.
     pub(crate) failures: AtomicU64,
     /// Of heartbeats, which only a leader sends.

@@ -3,6 +3,8 @@
 //! A new epoch begins whenever the leader changes or rejects a write, or the connection to it breaks: see
 //! [`super::proposals`].
 
+mod fallback;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -12,19 +14,24 @@ use futures_util::future::BoxFuture;
 use openraft::OptionalSend;
 use quorate_state::internal::Action;
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
+use self::fallback::LostWrites;
 use super::Author;
 use super::election_pause::ElectionPause;
 use super::handle::Raft;
 use super::leadership::Leadership;
 use super::proposals::{Next, Proposals};
-use super::timings::{
-    FORWARD_PAUSE_MAX, FORWARD_PAUSE_MIN, IRREPLACEABLE_STALL, RESPONSE_TIMEOUT, STALL,
-};
+use super::timings::RESPONSE_TIMEOUT;
 use super::types::{Proposal, TypeConfig};
 use super::undelivered::BrokenStreams;
 use crate::peers::{ForwardStream, PeerError, Peers};
+
+/// The pause before another stream to the same leader. A new leader rejects writes until its majority has answered, which takes
+/// about a round trip.
+const FORWARD_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The pause doubles up to this while the same leader accepts nothing.
+const FORWARD_PAUSE_MAX: Duration = Duration::from_millis(160);
 
 /// Keeps commands out of the log whose format version a member cannot apply.
 pub(crate) trait VersionGate: Send + Sync {
@@ -127,73 +134,6 @@ pub(crate) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) 
     raft.until_writable(FORWARD_PAUSE_MAX + delays).await;
 }
 
-/// Notices that nothing of what was sent is applied.
-struct Stall<'a> {
-    proposals: &'a Proposals,
-    raft: &'a Raft,
-    looks: tokio::time::Interval,
-    front: Option<(u64, u64)>,
-    /// This server's last log index at the previous check.
-    last_index: Option<u64>,
-    /// The last check at which `front` was new, or this server's log was not being applied.
-    excused_at: Instant,
-}
-
-impl<'a> Stall<'a> {
-    fn begin(proposals: &'a Proposals, raft: &'a Raft, period: Duration) -> Self {
-        Self {
-            proposals,
-            raft,
-            looks: tokio::time::interval(period),
-            front: None,
-            last_index: None,
-            excused_at: Instant::now(),
-        }
-    }
-
-    /// Resolves when the oldest write in flight was the same at two consecutive checks. Returns how long that write has waited
-    /// although this server applied its whole log: while commits stall too, the stream is not to blame. Cancel safe.
-    async fn detected(&mut self) -> Duration {
-        loop {
-            self.looks.tick().await;
-            let front = self.proposals.front();
-            let is_same = front.is_some() && front == self.front;
-            if !is_same || self.raft.applied_index() < self.last_index {
-                self.excused_at = Instant::now();
-            }
-            (self.front, self.last_index) = (front, self.raft.logs().last());
-            if is_same {
-                return self.excused_at.elapsed();
-            }
-        }
-    }
-}
-
-/// Lengthens the epochs while they keep stalling on the same write.
-#[derive(Default)]
-struct StallBackoff {
-    /// The oldest write in flight at the last stall.
-    write: Option<(u64, u64)>,
-    /// The further stalls on that write, up to [`Self::DOUBLINGS_MAX`].
-    doublings: u32,
-}
-
-impl StallBackoff {
-    const DOUBLINGS_MAX: u32 = 4;
-
-    fn factor(&self) -> u32 {
-        1 << self.doublings
-    }
-
-    fn on_stall(&mut self, write: Option<(u64, u64)>) {
-        self.doublings = match write == self.write {
-            true => (self.doublings + 1).min(Self::DOUBLINGS_MAX),
-            false => 0,
-        };
-        self.write = write;
-    }
-}
-
 /// A leader to which the stream of writes has ended, until there is another stream.
 pub(crate) type LostLeader = Option<Leadership>;
 
@@ -237,6 +177,14 @@ impl Route {
         }
     }
 
+    /// Returns false if writes can be lost on the way without ending the route.
+    fn is_monitored(&self) -> bool {
+        match self {
+            Self::Local { .. } => true,
+            Self::Remote(stream) => stream.has_reports(),
+        }
+    }
+
     /// Resolves when a write was rejected or the stream has ended. Cancel safe.
     async fn broken(&mut self) -> SendEnd {
         match self {
@@ -262,8 +210,6 @@ enum SendEnd {
     RouteEnded,
     /// A write was rejected or the leadership has changed. The connection may still work.
     Outdated,
-    /// Nothing that was sent has been applied for too long: try a new route.
-    Stalled,
     /// The server is stopping.
     Stopping,
 }
@@ -272,41 +218,33 @@ impl Forwarder {
     pub(crate) async fn run(self) {
         let mut pause = FORWARD_PAUSE_MIN;
         let mut before = Leadership::Unknown;
-        let mut backoff = StallBackoff::default();
+        let mut lost_writes = LostWrites::default();
         // The newest term for which a write was sent.
         let mut sent_term = 0;
         loop {
             let now = self.raft.leadership();
             if now != before {
-                pause = FORWARD_PAUSE_MIN;
-                before = now;
+                (pause, before) = (FORWARD_PAUSE_MIN, now);
+                lost_writes = LostWrites::default();
             }
-            if let Some(mut route) = self.open_route(now).await {
+            if let Some(route) = self.open_route(now).await {
                 self.lost.send_if_modified(|lost| lost.take().is_some());
                 let begun = Instant::now();
-                // Writes wait for the marker of the newest epoch, so an epoch must outlast a commit, however slow that is.
-                let period = (STALL + self.commit_delays(now)) * backoff.factor();
-                let end = self
-                    .send_epoch(now, &mut route, period, &mut sent_term)
-                    .await;
-                let is_kept = matches!(end, SendEnd::Outdated) && !self.can_reconnect(now);
-                if let (true, Route::Remote(stream)) = (is_kept, route) {
-                    stream.keep_as_spare();
-                }
+                // A send that waits for the old leader must not delay the stream to the next one.
+                let end = tokio::select! {
+                    biased;
+                    end = self.send_epoch(now, route, &mut lost_writes, &mut sent_term) => end,
+                    after = self.raft.leadership_after(now) => {
+                        after.map_or(SendEnd::Stopping, |_| SendEnd::Outdated)
+                    }
+                };
                 match end {
                     SendEnd::Stopping => return,
-                    SendEnd::RouteEnded | SendEnd::Outdated => {
-                        if let (Leadership::Other { .. }, Some(write)) =
-                            (now, self.proposals.front())
-                        {
-                            self.broken_streams.note(now, Some(write));
-                        }
-                        backoff = StallBackoff::default();
-                    }
-                    SendEnd::Stalled => backoff.on_stall(self.proposals.front()),
+                    SendEnd::RouteEnded => self.on_lost(now),
+                    SendEnd::Outdated => {}
                 }
-                if self.raft.leadership() == now && !is_kept {
-                    self.lost.send_replace(Some(now));
+                if let (Leadership::Other { .. }, Some(write)) = (now, self.proposals.front()) {
+                    self.broken_streams.note(now, Some(write));
                 }
                 // It worked for a while, so this is a new problem.
                 if begun.elapsed() > FORWARD_PAUSE_MAX {
@@ -343,16 +281,11 @@ impl Forwarder {
         own.max(self.election_pause.election_time_with(leader_sync))
     }
 
-    /// Returns false while new connections to the leader fail. Closing a stream that is merely slow would then stop all writes.
-    fn can_reconnect(&self, now: Leadership) -> bool {
-        let Leadership::Other { leader, .. } = now else {
-            return true;
-        };
-        !self
-            .peers
-            .traffic_with(leader)
-            .is_irreplaceable
-            .load(Relaxed)
+    fn on_lost(&self, leader: Leadership) {
+        if self.raft.leadership() == leader {
+            self.lost
+                .send_if_modified(|lost| lost.replace(leader) != Some(leader));
+        }
     }
 
     async fn open_route(&self, now: Leadership) -> Option<Route> {
@@ -367,7 +300,7 @@ impl Forwarder {
             Leadership::Other { leader, term } => {
                 let opened = tokio::select! {
                     biased;
-                    opened = self.peers.open_forward(leader, term, RESPONSE_TIMEOUT) => opened,
+                    opened = self.peers.shared_forward(leader, term, RESPONSE_TIMEOUT) => opened,
                     _ = self.raft.leadership_after(now) => return None,
                 };
                 match opened {
@@ -377,6 +310,7 @@ impl Forwarder {
                     }
                     Err(error) => {
                         self.broken_streams.note(now, None);
+                        self.on_lost(now);
                         tracing::debug!(%error, leader, term, "the leader is not accepting writes yet");
                         None
                     }
@@ -390,8 +324,8 @@ impl Forwarder {
     async fn send_epoch(
         &self,
         now: Leadership,
-        route: &mut Route,
-        stall_period: Duration,
+        mut route: Route,
+        lost_writes: &mut LostWrites,
         sent_term: &mut u64,
     ) -> SendEnd {
         let (Leadership::Mine { term } | Leadership::Other { term, .. }) = now else {
@@ -407,9 +341,12 @@ impl Forwarder {
         {
             return end;
         }
-        let after = self.raft.leadership_after(now);
-        tokio::pin!(after);
-        let mut stall = Stall::begin(&self.proposals, &self.raft, stall_period);
+        let (is_monitored, period) = (
+            route.is_monitored(),
+            lost_writes.interval(self.commit_delays(now)),
+        );
+        let mut checks = interval_at(Instant::now() + period, period);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             match self.proposals.next() {
                 Next::Send(mut batch) => {
@@ -430,12 +367,12 @@ impl Forwarder {
                         self.proposals.on_marker(epoch);
                     }
                     end = route.broken() => return end,
-                    after = &mut after => {
-                        return if after.is_some() { SendEnd::Outdated } else { SendEnd::Stopping };
-                    }
-                    stalled_for = stall.detected() => {
-                        if self.can_reconnect(now) || stalled_for >= IRREPLACEABLE_STALL {
-                            return SendEnd::Stalled;
+                    _ = checks.tick(), if !is_monitored => {
+                        if lost_writes.check(self.proposals.front())
+                            && let Route::Remote(stream) = &mut route
+                        {
+                            stream.replace_connection();
+                            return SendEnd::RouteEnded;
                         }
                     }
                 },

@@ -12,7 +12,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::confirmations::{OVERLAPPING_MAX, overlap_interval};
@@ -35,24 +34,12 @@ struct Sent {
     previous: Option<LogId>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     in_flight: VecDeque<Sent>,
-    /// When the first heartbeat since the last response was due.
-    unanswered_since: Option<Instant>,
-    /// Counts outages that have ended.
-    pub(super) outages: watch::Sender<u64>,
 }
 
 impl Heartbeats {
-    pub(super) fn new(outages: watch::Sender<u64>) -> Self {
-        Self {
-            in_flight: VecDeque::new(),
-            unanswered_since: None,
-            outages,
-        }
-    }
-
     /// Sends a heartbeat, and waits for its response for about one `interval`.
     pub(super) async fn exchange(
         &mut self,
@@ -81,7 +68,6 @@ impl Heartbeats {
     ) -> Result<Appended, PeerError> {
         let (server, lease) = (lane.server(), interval * LEASE_HEARTBEATS);
         let previous = request.prev_log_id;
-        let since = *self.unanswered_since.get_or_insert_with(Instant::now);
         let mut rounds = contact.confirmations.rounds();
         if self.in_flight.len() < IN_FLIGHT_MAX {
             let round = *rounds.borrow();
@@ -89,7 +75,7 @@ impl Heartbeats {
         }
         let deadline = Instant::now() + interval;
         let mut newest = None;
-        while let (Some(oldest), Some(last)) = (self.in_flight.front(), self.in_flight.back()) {
+        while let Some(last) = self.in_flight.back() {
             let repeat_at = last.at + overlap_interval(lane.traffic().round_trip());
             let next_round = async {
                 rounds.wait_for(|round| *round > last.round).await.ok();
@@ -106,23 +92,11 @@ impl Heartbeats {
                 }
             };
             let Ok(response) = response else {
-                if self.unanswered_since.is_some()
-                    && lane.close_if_silent(since.max(oldest.at), lease)
-                {
-                    self.in_flight.clear();
-                }
                 break;
             };
-            let (call, appended): (u64, Appended) = response?;
-            // The first response on a new connection takes its handshake and a round trip.
-            let outage = lane.traffic().with_round_trips(lease);
-            if self
-                .unanswered_since
-                .take()
-                .is_some_and(|since| since.elapsed() >= outage)
-            {
-                self.outages.send_modify(|outages| *outages += 1);
-            }
+            // The lane gives up everything in flight when it fails.
+            let (call, appended): (u64, Appended) =
+                response.inspect_err(|_| self.in_flight.clear())?;
             self.in_flight.retain(|sent| sent.call >= call);
             let Some(sent) = self.in_flight.pop_front_if(|sent| sent.call == call) else {
                 continue;

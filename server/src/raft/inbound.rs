@@ -1,5 +1,7 @@
 //! A follower's side of heartbeats and snapshots.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -7,7 +9,7 @@ use tokio::time::timeout;
 
 use super::handle::Raft;
 use super::log_store::to_entry_id;
-use super::timings::{HEARTBEAT_WAIT, SNAPSHOT_PAUSE};
+use super::timings::SNAPSHOT_PAUSE;
 use super::types::{TypeConfig, Vote};
 use super::{snapshot_io, translate};
 use crate::peers::wire::{LogPosition, SnapshotTaken};
@@ -16,6 +18,9 @@ use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotReceiver;
 use crate::system::tasks;
+
+/// The longest that a heartbeat waits for disk writes that it does not name. It is below the shortest heartbeat interval.
+const HEARTBEAT_WAIT: Duration = Duration::from_millis(10);
 
 pub(crate) fn failed(error: impl std::fmt::Display) -> ServiceError {
     ServiceError(error.to_string())

@@ -2,17 +2,15 @@
 //!
 //! An unreachable server is an error and never an answer, as a made-up vote would count. The library
 //! pauses after `Unreachable` and not after `NetworkError`, so the first is used if nothing was
-//! sent. Entries and heartbeats have separate lanes. When heartbeats get through again after an
-//! outage, entries that still wait for an answer on an older connection are sent again on a new
-//! one.
+//! sent. Entries and heartbeats have separate lanes, which the clients of each term borrow.
 //!
 //! Every request goes only to the data directory that the `Electorate` expects, so no other's response is counted.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
@@ -23,8 +21,6 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::cold_start::ColdStart;
@@ -34,7 +30,7 @@ use super::log_search::LogSearch;
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::Silenced;
 use super::replication::{Forwarders, NewestTerm};
-use super::timings::{RESPONSE_TIMEOUT, SNAPSHOT_PATIENCE};
+use super::timings::RESPONSE_TIMEOUT;
 use super::types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{replication, translate};
 use crate::metrics::Metrics;
@@ -46,6 +42,8 @@ use crate::storage::log::Log;
 
 /// Bytes of a snapshot file in one frame.
 const CHUNK_BYTES: usize = 512 << 10;
+/// A snapshot's connection is closed after this much silence. A receiver with a slow disk or link reports that it is busy.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Decides whose votes and acknowledgements count. Its host check admits the connections for entries, heartbeats and snapshots.
 pub(crate) trait Electorate: HostCheck {
@@ -71,7 +69,6 @@ pub struct Network {
     search: LogSearch,
     pub(crate) forwarders: Forwarders,
     pub(crate) newest_term: NewestTerm,
-    outages: Arc<Mutex<BTreeMap<u64, watch::Sender<u64>>>>,
 }
 
 impl Network {
@@ -95,12 +92,10 @@ impl Network {
             search: LogSearch::new(log),
             forwarders: Forwarders::default(),
             newest_term: NewestTerm::default(),
-            outages: Arc::default(),
         }
     }
 
     fn client(&self, server: u64, lane: Lane) -> PeerClient {
-        let outages = self.outages.lock().entry(server).or_default().clone();
         PeerClient {
             peers: self.peers.clone(),
             electorate: Arc::clone(&self.electorate),
@@ -108,15 +103,14 @@ impl Network {
             metrics: Arc::clone(&self.metrics),
             lane: self
                 .peers
-                .lane(server, lane)
-                .checked_by(Arc::clone(&self.electorate) as _),
+                .shared_lane(server, lane, Arc::clone(&self.electorate) as _),
             is_heartbeat: lane == Lane::Heartbeat,
             silenced: self.silenced.clone(),
             contact: Arc::clone(&self.contact),
             forwarders: self.forwarders.clone(),
             newest_term: self.newest_term.clone(),
             election_pause: Arc::clone(&self.election_pause),
-            heartbeats: Heartbeats::new(outages),
+            heartbeats: Heartbeats::default(),
             search: self.search.clone(),
         }
     }
@@ -168,9 +162,6 @@ impl PeerClient {
         let incarnation = incarnation.map_err(|error| Unreachable::new(&error))?;
         let (to, asked) = ((server, incarnation), translate::vote_asked(request));
         let election_time = self.election_pause.election_time();
-        for lane in [Lane::Replication, Lane::Heartbeat] {
-            self.peers.dial_ahead(server, lane, 0);
-        }
         let limit = RESPONSE_TIMEOUT + election_time;
         let voted = self
             .peers
@@ -189,21 +180,18 @@ impl PeerClient {
     }
 
     async fn send_snapshot(
-        &mut self,
+        &self,
         leader: &Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotTaken, SendError> {
         let server = self.lane.server();
-        self.lane.close();
-        self.lane.open().await?;
+        let opened = self.peers.open_for_snapshot(server, &*self.electorate);
+        let (mut reader, mut writer) = opened.await?;
         let _transferring = self.lane.traffic().snapshot_transfers.subscribe();
-        let patience = self.lane.traffic().with_round_trips(SNAPSHOT_PATIENCE);
+        let patience = self.lane.traffic().with_round_trips(SNAPSHOT_TIMEOUT);
         let lost = |reason: &str| PeerError::Lost {
             server,
             reason: reason.to_owned(),
-        };
-        let Some((reader, writer)) = self.lane.halves() else {
-            return Err(lost("the connection was closed").into());
         };
         let file = snapshot.snapshot;
         let begin = SnapshotBegin {
@@ -316,13 +304,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         if self.is_heartbeat {
             return stream_append_sequential(self, requests, option);
         }
-        let outages = self.heartbeats.outages.subscribe();
         let (silenced, forwarders) = (self.silenced.clone(), self.forwarders.clone());
         let (lane, search) = (&mut self.lane, &self.search);
         let answers = replication::answers(
             lane,
             search,
-            outages,
             silenced,
             forwarders,
             &self.newest_term,
@@ -374,13 +360,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let sent = tokio::select! {
             sent = self.send_snapshot(&leader, snapshot) => sent,
-            closed = cancel => {
-                self.lane.close();
-                return Err(closed.into());
-            }
+            closed = cancel => return Err(closed.into()),
         };
-        // The next snapshot needs a connection without half of this one in it.
-        self.lane.close();
         match sent {
             Ok(taken) => {
                 self.metrics.snapshots_sent.fetch_add(1, Relaxed);

@@ -16,6 +16,7 @@
 //!
 //! A write of etcd's API has no session that would end. It is sent only while its caller waits: one who was told of a
 //! timeout goes on at another server, and the old write would undo what it has done since, such as taking a lock.
+//! For the same reason, the leader rejects writes that an outage has delayed (`peers/reports.rs`).
 //!
 //! The number and size of the writes are bounded by [`ProposalBudget`]. Room is given back here,
 //! when a write is applied.

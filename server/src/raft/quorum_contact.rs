@@ -24,6 +24,8 @@ use super::timings::confirmed_within;
 
 /// Confirmed read indexes that are remembered until they are applied. At the limit, the newest one is replaced.
 const UNAPPLIED_MAX: usize = 64;
+/// Of those that were requested within this fraction of the isolation limit, only the first and the last are remembered.
+const SPACING_PER_LIMIT: u32 = 16;
 
 /// What one server knows of its majority.
 #[derive(Debug)]
@@ -102,6 +104,12 @@ impl QuorumContact {
     /// contact bounds how stale this server's reads are.
     pub(crate) fn on_confirmed(&self, index: u64, asked_at: Instant) {
         let mut unapplied = self.unapplied.lock();
+        // On a server that lags, the remembered ones must cover the whole limit, however often clients request them.
+        if let Some((_, earlier)) = unapplied.iter().nth_back(1)
+            && asked_at < *earlier + self.isolation_limit / SPACING_PER_LIMIT
+        {
+            unapplied.pop_back();
+        }
         unapplied.truncate(UNAPPLIED_MAX - 1);
         unapplied.push_back((index, asked_at));
     }

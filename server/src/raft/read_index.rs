@@ -23,10 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesOrdered;
 use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
-use quorate_protocol::SessionId;
+use quorate_protocol::{SessionId, Zxid};
 use tokio::sync::{Notify, SetOnce, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, sleep, sleep_until};
 
@@ -114,6 +115,8 @@ pub(crate) struct ReadIndexes {
     flush: Duration,
     /// How long the last successful request took.
     request_time: Arc<Mutex<Duration>>,
+    /// When the first request began that has failed since then.
+    failing_since: Arc<Mutex<Option<Instant>>>,
 }
 
 /// The clients whose read index is being requested.
@@ -135,6 +138,7 @@ impl ReadIndexes {
             peers,
             flush,
             request_time: Arc::default(),
+            failing_since: Arc::default(),
         }
     }
 
@@ -253,9 +257,19 @@ impl ReadIndexes {
     /// Every read index counts as quorum contact, whoever requests it. A leader's own counts through its heartbeats.
     pub(crate) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
         let begun = Instant::now();
-        let index = self.request_from_leader(touched).await?;
+        let Some(index) = self.request_from_leader(touched).await else {
+            self.failing_since.lock().get_or_insert(begun);
+            return None;
+        };
         *self.request_time.lock() = begun.elapsed();
+        *self.failing_since.lock() = None;
         Some(index)
+    }
+
+    /// Returns for how long requests have been failing, so that the leader has not learnt which sessions are active here.
+    pub(crate) fn failing_for(&self) -> Duration {
+        let since = *self.failing_since.lock();
+        since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
     async fn request_from_leader(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
@@ -326,26 +340,33 @@ impl ReadIndexes {
     }
 }
 
-/// Answers the waiters of confirmed read indexes, in order.
+/// Answers the waiters of confirmed read indexes. Those that see the state are answered in order, and delay no other.
 async fn answer_when_applied(
     replica: Arc<Replica>,
     zxids: Arc<Zxids>,
     mut confirmed: mpsc::Receiver<(u64, Vec<ReadIndexWaiter>)>,
 ) {
-    while let Some((index, mut waiters)) = confirmed.recv().await {
-        let zxid = zxids.zxid(index);
-        replica.pause().over().await;
-        if replica.last_zxid() < zxid {
-            // Answers that do not depend on the state need not wait.
-            let see_state = |waiter: &mut ReadIndexWaiter| !waiter.sees_state;
-            for waiter in waiters.extract_if(.., see_state) {
-                replica.confirm(&waiter.reply);
+    let mut unapplied = VecDeque::<(Zxid, Vec<ReadIndexWaiter>)>::new();
+    loop {
+        let awaited = unapplied.front().map(|(zxid, _)| replica.reach(*zxid));
+        let next = tokio::select! {
+            biased;
+            Some(()) = OptionFuture::from(awaited) => None,
+            next = confirmed.recv(), if unapplied.len() < UNAPPLIED_MAX => Some(next),
+        };
+        let waiters = match next {
+            None => unapplied.pop_front().map(|(_, it)| it).unwrap_or_default(),
+            Some(None) => return,
+            Some(Some((index, mut waiters))) => {
+                let zxid = zxids.zxid(index);
+                replica.pause().over().await;
+                if replica.last_zxid() < zxid {
+                    let waiting = Vec::from_iter(waiters.extract_if(.., |it| it.sees_state));
+                    unapplied.extend((!waiting.is_empty()).then_some((zxid, waiting)));
+                }
+                waiters
             }
-            if waiters.is_empty() {
-                continue;
-            }
-            replica.reach(zxid).await;
-        }
+        };
         for waiter in waiters {
             replica.confirm(&waiter.reply);
         }

@@ -23,10 +23,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::log_search::LogSearch;
 use super::network::rpc_error;
 use super::quorum_loss::Silenced;
-use super::timings::{APPEND_PATIENCE, APPEND_PAUSE, COMMIT_WAIT, FORWARDING, OUTAGE};
 use super::translate;
 use super::types::{LogId, TypeConfig};
-use crate::peers::wire::{Append, Appended, Kind};
+use crate::peers::wire::{Appended, Kind};
 use crate::peers::{PeerError, RpcLane, ServiceError};
 
 /// So many requests need not wait for a pause. With more, each would carry a single write.
@@ -35,10 +34,16 @@ const AT_ONCE: usize = 2;
 const REQUESTS_MAX: usize = 64;
 /// Bytes of entries under way at any time, but for the last request.
 const BYTES_MAX: usize = 16 << 20;
-/// After an outage, requests in flight are sent again on a new connection only if they are this small. Larger ones may be
-/// what delayed the heartbeats, and the kernel ends a connection that has stopped delivering.
-const RESEND_BYTES_MAX: usize = 64 << 10;
-/// The slowest link on which a request arrives before its timeout.
+/// How long a follower may take to store entries that have arrived. The Raft library purges no entry that is in flight, so a
+/// hung disk must not be waited for. After a timeout, the follower acknowledges what it has stored without another sync.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The least time between concurrent requests with entries, beyond [`AT_ONCE`].
+const APPEND_PAUSE: Duration = Duration::from_millis(2);
+/// How long a commit waits for entries that take it to a follower.
+const COMMIT_WAIT: Duration = Duration::from_millis(1);
+/// A follower that has forwarded a write within this time is notified of commits immediately.
+const FORWARDING: Duration = Duration::from_millis(100);
+/// The slowest link on which a request reaches a follower without progress reports before its timeout.
 const BYTES_PER_SECOND_MIN: usize = 32 << 10;
 /// Entries are expected once they have followed so many commits in a row. So fewer than one commit in a hundred
 /// waits in vain, whatever clients do.
@@ -117,7 +122,6 @@ pub(super) type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 pub(super) fn answers<'s, S>(
     lane: &'s mut RpcLane,
     search: &'s LogSearch,
-    outages: watch::Receiver<u64>,
     silenced: Silenced,
     forwarders: Forwarders,
     newest_term: &NewestTerm,
@@ -130,7 +134,6 @@ where
     let replication = Replication {
         lane,
         search,
-        outages,
         newest_term: newest_term.0.subscribe(),
         silenced,
         requests: Requests {
@@ -159,8 +162,6 @@ where
 struct Replication<'s, S> {
     lane: &'s mut RpcLane,
     search: &'s LogSearch,
-    /// Counts outages that have ended.
-    outages: watch::Receiver<u64>,
     newest_term: watch::Receiver<u64>,
     silenced: Silenced,
     requests: Requests<S>,
@@ -223,8 +224,6 @@ struct Sent {
     previous: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
-    /// The request, if it is small and has not been resent yet.
-    request: Option<Append>,
 }
 
 impl<S> Replication<'_, S>
@@ -275,10 +274,10 @@ where
             tokio::select! {
                 biased;
                 true = is_replaced => {
-                    self.lane.close();
+                    self.lane.release();
                     return Err(replaced(self.lane.server()));
                 }
-                answered = self.lane.response(Kind::Appended, APPEND_PATIENCE + transfer) => {
+                answered = self.lane.response(Kind::Appended, STORE_TIMEOUT + transfer) => {
                     if matches!(answered, Err(PeerError::Lost { .. })) && self.unanswered_bytes > 0 {
                         self.lane.traffic().loses_entries.store(true, Relaxed);
                     }
@@ -294,13 +293,6 @@ where
                         return Ok(Some((sent, appended)));
                     }
                 }
-                Ok(()) = self.outages.changed() => {
-                    let can_resend = self.unanswered_bytes <= RESEND_BYTES_MAX
-                        && !self.lane.traffic().is_irreplaceable.load(Relaxed);
-                    if oldest.at.elapsed() >= OUTAGE && can_resend {
-                        self.resend().await?;
-                    }
-                }
                 request = self.requests.next(), if has_room && !is_early => {
                     if let Some(request) = request {
                         let previous = request.prev_log_id;
@@ -310,26 +302,6 @@ where
                 () = sleep_until(self.next_at), if has_room && is_early => {}
             }
         }
-    }
-
-    /// Sends the requests in flight again on a new connection. Fails if one has been resent before, so that the Raft library retries.
-    ///
-    /// An error at the first outage would make a new leader search the follower's whole log for its end, although the follower may
-    /// only have been syncing its vote.
-    async fn resend(&mut self) -> Result<(), PeerError> {
-        let server = self.lane.server();
-        self.lane.close();
-        self.silenced.check(server)?;
-        let kept = self.unanswered.iter_mut().map(|sent| sent.request.take());
-        let Some(requests) = kept.collect::<Option<Vec<Append>>>() else {
-            let reason = "the server was unreachable".to_owned();
-            return Err(PeerError::Lost { server, reason });
-        };
-        for (sent, request) in self.unanswered.iter_mut().zip(requests) {
-            sent.call = self.lane.send(Kind::Append, &request).await?;
-            sent.at = Instant::now();
-        }
-        Ok(())
     }
 
     /// `previous` is the entry that preceded the library's own request.
@@ -356,7 +328,6 @@ where
             previous,
             last: last.or(previous),
             bytes,
-            request: (bytes <= RESEND_BYTES_MAX).then_some(append),
         });
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The constant times of consensus, and the relations between them.
+//! The times that several modules of consensus share, and the relations between them. The others stand with their owners.
 //!
 //! Liveness depends on none of them. A pause or an interval only paces a retry or a check. A timeout is either extended by the
 //! measured delays, or its comment explains why a late response is harmless. Round trips are estimated in
@@ -123,45 +123,8 @@ const _: () = assert!(
     "a heartbeat can be answered meanwhile"
 );
 
-// Writes.
-
-/// Pause between attempts to reach the leader, and after a rejection. A new leader rejects writes
-/// until its majority has answered, which takes about a round trip.
-pub(crate) const FORWARD_PAUSE_MIN: Duration = ms(5);
-/// The pause grows up to this while the same leader takes nothing.
-pub(crate) const FORWARD_PAUSE_MAX: Duration = ms(160);
-/// Timeout for forwarded writes, to which the measured delays are added: if none is applied, the connection counts as
-/// broken. A spurious timeout costs one marker, and repeated ones double the timeout.
-pub(crate) const STALL: Duration = seconds(3);
-/// The minimum of [`STALL`] while new connections to the leader fail. It does not run while the follower's log waits to be
-/// committed or applied, so slow disks do not count.
-pub(crate) const IRREPLACEABLE_STALL: Duration = seconds(30);
-/// How long a follower may take to store entries: a slow disk is no reason to send them again. Dead
-/// connections are noticed earlier.
-/// After a timeout, the follower acknowledges what it has stored meanwhile without another sync.
-pub(crate) const APPEND_PATIENCE: Duration = seconds(5);
-/// When an outage ends, answers to entries that were sent before it are not waited for.
-/// A heartbeat's delay counts as an outage only beyond the measured round trips.
-pub(crate) const OUTAGE: Duration = heartbeats(LEASE_HEARTBEATS);
-/// The least time between requests with entries that are under way together, but for the first.
-pub(crate) const APPEND_PAUSE: Duration = ms(2);
-/// How long a commit waits for entries that take it to a follower.
-pub(crate) const COMMIT_WAIT: Duration = ms(1);
-/// A follower that has forwarded a write within this time is told of commits at once.
-pub(crate) const FORWARDING: Duration = heartbeats(2);
-/// The longest that a heartbeat waits for disk writes that it does not name. It is below the shortest heartbeat interval.
-pub(crate) const HEARTBEAT_WAIT: Duration = ms(10);
-
-const _: () = assert!(
-    exceeds(APPEND_PATIENCE, STALL),
-    "a write finds another way before its entry is sent again"
-);
-
 // Snapshots.
 
-/// How long a peer may be silent while it stores a part of a snapshot.
-/// A peer with a slow disk reports that it is busy.
-pub(crate) const SNAPSHOT_PATIENCE: Duration = seconds(10);
 /// After a snapshot could not be stored, no other is accepted for so long: it would fail again, and
 /// each attempt costs the leader the whole file.
 pub(crate) const SNAPSHOT_PAUSE: Duration = seconds(2);

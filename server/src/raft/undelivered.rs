@@ -40,3 +40,23 @@ impl BrokenStreams {
         *self.0.lock()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_second_failure_with_the_same_write_and_leader_counts() {
+        let streams = BrokenStreams::default();
+        let counts = |term, write| {
+            streams.note(Leadership::Other { leader: 2, term }, write);
+            streams.last().is_some_and(|it| it.since.is_some())
+        };
+        assert!(!counts(1, Some((1, 1))) && !counts(1, Some((1, 2))) && !counts(2, Some((1, 2))));
+        streams.on_opened();
+        assert!(counts(2, Some((1, 2))));
+        assert!(!counts(2, None) && counts(2, None));
+        streams.on_opened();
+        assert!(streams.last().is_none());
+    }
+}

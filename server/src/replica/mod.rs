@@ -293,6 +293,22 @@ impl Replica {
         }
     }
 
+    /// Ends the connections with a request that has waited too long for the log or for the leader. `limit` gets the session timeout.
+    pub(crate) fn cut_overdue(&self, limit: impl Fn(Duration) -> Duration, reason: Disconnect) {
+        let now_us = self.clock.monotonic_us();
+        for outbox in self.client_connections() {
+            let inner = outbox.lock();
+            let timeout_ms = inner.session().map_or(0, |it| it.timeout_ms.unsigned_abs());
+            let since_us = inner.pending.waiting_since_us();
+            drop(inner);
+            let waited =
+                since_us.map(|since_us| Duration::from_micros(now_us.saturating_sub(since_us)));
+            if waited >= Some(limit(Duration::from_millis(timeout_ms.into()))) {
+                outbox.cut(reason);
+            }
+        }
+    }
+
     /// Ends these connections without sending anything more.
     pub fn cut_those(&self, numbers: &[u64], reason: Disconnect) {
         for number in numbers {

@@ -1,7 +1,7 @@
 //! Whether this server admits clients: one decision for the ZooKeeper port, the etcd port and the console.
 //!
-//! A server that does not admit clients also disconnects those that it has. Four-letter words, probes and metrics are
-//! not clients, and are always answered.
+//! A server that does not admit clients also disconnects those that it has, unless it merely lags (`health/stalls.rs`).
+//! Four-letter words, probes and metrics are not clients, and are always answered.
 
 use crate::replica::outbox::Disconnect;
 use crate::serving::node::Node;
@@ -19,6 +19,15 @@ pub enum Service {
 impl Node {
     /// Returns the service that a client gets if it connects now.
     pub(crate) fn admission(&self) -> Result<Service, Disconnect> {
+        match self.current_service()? {
+            // Opening a session is a write, which would be answered late.
+            Service::Full if self.readiness.is_slow() => Err(Disconnect::NoQuorum),
+            service => Ok(service),
+        }
+    }
+
+    /// Returns the service that connected clients get.
+    pub(crate) fn current_service(&self) -> Result<Service, Disconnect> {
         if let Some(why) = self.readiness.out_of_service() {
             return Err(Disconnect::OutOfService(why));
         }

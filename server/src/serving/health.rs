@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::node::Node;
 use super::room::Writes;
 use crate::health::FULL;
-use crate::health::stalls::STALLED;
+use crate::health::stalls::{SLOW, STALLED};
 pub use crate::health::{Check, Facts, Question, Report};
 
 /// Elections take a fifth of that. During one nobody should take a server out of service.
@@ -72,7 +72,7 @@ fn cannot_write(server: &Node) -> Option<String> {
         None if server.writes() == Writes::Elsewhere => Some(format!(
             "{FULL}: other servers are serving the clients; free some space; the server resumes automatically"
         )),
-        None if readiness.may_serve() => None,
+        None if readiness.may_serve() => readiness.is_slow().then(|| SLOW.to_owned()),
         None if server.replica.is_out_of_memory() => Some(super::memory::OUT_OF_MEMORY.to_owned()),
         None if !server.log.has_space() => {
             Some(format!("{FULL}: free some space; the server resumes automatically"))

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_state::internal::{Action, version};
-use quorate_state::kv::{self, Answer, Caller, Note, Request, Secret, Store};
+use quorate_state::kv::{self, Answer, Caller, Request, Secret, Store};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
@@ -31,7 +31,6 @@ const OPEN_LOOK: Duration = Duration::from_millis(200);
 /// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.
 const UNITS_MAX: usize = 65_536;
 const UNIT_BYTES: usize = 4_096;
-const TXN_OPS_OF_ALL_RELEASES: usize = 128;
 
 /// Why a request has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -127,7 +126,7 @@ impl Node {
         let write = async {
             self.inspect_kv(|_| ())?;
             if request.is_extended() {
-                Box::pin(self.enable_extended_requests()).await?;
+                Box::pin(self.require_extended_requests()).await?;
             }
             self.propose_kv(writer, waits, caller, request).await
         };
@@ -140,19 +139,12 @@ impl Node {
         written
     }
 
-    /// Checks that every member can apply [extended requests](Request::is_extended). The first call notes that in the store, so
-    /// that they keep working while an added member has not started yet.
-    async fn enable_extended_requests(&self) -> Result<(), KvError> {
+    /// Checks that every member can apply [extended requests](Request::is_extended).
+    async fn require_extended_requests(&self) -> Result<(), KvError> {
         let confirmed = features::require(&self.health, version::KV_EXTENDED).await;
         confirmed.map_err(|reason| {
             KvError::NotOpen(format!("this request needs a newer feature: {reason}"))
-        })?;
-        if self.inspect_kv(|store| store.note(Note::ExtendedRequests).is_some())? {
-            return Ok(());
-        }
-        let (waits, note) = (Arc::new(()), Note::ExtendedRequests.set("true"));
-        let noted = self.propose_kv(None, Arc::downgrade(&waits), Caller::Server, note);
-        noted.await.map(drop)
+        })
     }
 
     /// Waits until this server has applied all that was acknowledged before, anywhere. Cancel safe.
@@ -267,20 +259,6 @@ impl Node {
             }
         }
         self.warn_of_open_zookeeper_port();
-    }
-
-    /// Prepares for the large transactions that `etcd.txnOpsMax` allows while all members are up, rather than when a client
-    /// first needs one. Cancel safe.
-    pub(crate) async fn prepare_large_kv_transactions(&self) {
-        const RETRY: Duration = Duration::from_secs(1);
-        if self.config.etcd.txn_ops_max > TXN_OPS_OF_ALL_RELEASES {
-            while !matches!(
-                timeout(PATIENCE, self.enable_extended_requests()).await,
-                Ok(Ok(()))
-            ) {
-                sleep(RETRY).await;
-            }
-        }
     }
 
     /// Complements the warnings about the configuration, which cannot know whether etcd authentication is enabled.

@@ -15,7 +15,7 @@ use crate::system::log_limit::LogLimit;
 /// quarter, within these bounds. Without a descriptor for its next segment the log takes no writes.
 const DESCRIPTORS_KEPT_MIN: u64 = 48;
 const DESCRIPTORS_KEPT_MAX: u64 = 1024;
-/// And these for the spare connections to and from each peer.
+/// And these more for the lanes to and from each peer.
 const DESCRIPTORS_PER_PEER: u64 = 6;
 
 /// Counts them.

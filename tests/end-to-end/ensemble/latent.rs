@@ -46,6 +46,8 @@ enum Trigger {
     Transfer,
     RollingRestart,
     Snapshot,
+    /// One leader after another is paused until it is replaced.
+    Elections,
 }
 
 /// Server 1 is made the leader, so that a fault can be prepared before the start.
@@ -126,7 +128,7 @@ impl Cell {
         let mut cell = Self { ensemble, clients };
         cell.clients[0].1.ask(&create("/data", b"", PERSISTENT));
         cell.transfer(LEADER);
-        cell.await_spare_connections();
+        cell.await_lanes();
         match latent {
             Latent::NoDescriptors => {
                 for id in affected {
@@ -162,8 +164,8 @@ impl Cell {
         });
     }
 
-    /// Waits until each follower has its connection for requests and its three spare ones to the other follower.
-    fn await_spare_connections(&self) {
+    /// Waits until each follower has accepted four lanes from each of its peers.
+    fn await_lanes(&self) {
         until(|| {
             let accepted = |id| {
                 let port = format!("{}:2888", self.ensemble.address(id).ip());
@@ -174,11 +176,10 @@ impl Cell {
                     .lines()
                     .count()
             };
-            // The leader has opened as many, and its two connections for entries and heartbeats.
             let counts = [2, 3].map(accepted);
             counts
                 .iter()
-                .all(|count| *count >= 11)
+                .all(|count| *count >= 8)
                 .then_some(())
                 .ok_or(format!("{counts:?}"))
         });
@@ -228,6 +229,16 @@ impl Cell {
                 }
                 return;
             }
+            Trigger::Elections => {
+                for _ in 0..5 {
+                    let leader = self.ensemble.leader().unwrap();
+                    self.ensemble.freeze(leader).unwrap();
+                    until(|| self.write_at(leader % 3 + 1));
+                    self.ensemble.thaw(leader).unwrap();
+                    until(|| self.write_at(leader));
+                }
+                return;
+            }
             Trigger::Snapshot => {
                 self.ensemble.kill(FOLLOWER);
                 self.write_without(Some(FOLLOWER));
@@ -260,9 +271,12 @@ fn play(latent: Latent, sample: (Scope, Trigger)) {
         Transfer,
         RollingRestart,
         Snapshot,
+        Elections,
     ];
     let scopes = [Scope::Leader, Scope::Follower, Scope::All].into_iter();
     let cells = scopes.flat_map(|scope| triggers.map(|trigger| (scope, trigger)));
+    // The elections need new client connections.
+    let cells = cells.filter(|(_, it)| *it != Elections || latent == Latent::ExpiredCertificate);
     let is_whole = number("QUORATE_WHOLE_MATRIX") == Some(1);
     for (scope, trigger) in cells.filter(|cell| is_whole || *cell == sample) {
         say(&format!("{latent:?} on {scope:?}, then {trigger:?}"));
@@ -310,10 +324,7 @@ fn a_failover_needs_no_free_file_descriptor() {
 #[test]
 #[ignore = "CI tier: needs ss"]
 fn a_failover_works_with_expired_peer_certificates() {
-    play(
-        Latent::ExpiredCertificate,
-        (Scope::All, Trigger::LeaderPaused),
-    );
+    play(Latent::ExpiredCertificate, (Scope::All, Trigger::Elections));
 }
 
 #[test]

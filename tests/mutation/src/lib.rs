@@ -71,8 +71,8 @@ pub enum Canary {
     PeerChecksumIgnored,
     /// A follower that makes no progress keeps its clients.
     StallIgnored,
-    /// Entries in flight are sent again whenever they have delayed a heartbeat.
-    ResendsAfterLateHeartbeat,
+    /// A connection that delivers slowly is replaced like one that delivers nothing.
+    SlowDeliveryIsOverdue,
     /// A new leader bisects its log for each follower, with one round trip per step.
     LogSearchBisects,
     // Sessions.

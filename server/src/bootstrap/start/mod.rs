@@ -57,6 +57,8 @@ struct Opened {
     /// Holds the lock on the directories.
     dir: DataDir,
     zookeeper: ZookeeperData,
+    /// The data were installed as those of a new ensemble's voter.
+    is_founder: bool,
 }
 
 /// What to do with the data that a start has examined.
@@ -84,6 +86,8 @@ pub(crate) struct Beginning {
     pub(crate) continued: Continued,
     /// Whether ZooKeeper got the data, and may serve clients now.
     pub(crate) is_given_back: bool,
+    /// Whether this process has taken part in bootstrapping the ensemble.
+    pub(crate) is_founder: bool,
     /// Whether the data directory has the marker of a joining server.
     pub(crate) is_joining: bool,
     /// See [`Parts::lost_up_to`](crate::consensus::Parts).
@@ -191,6 +195,7 @@ impl Start {
             peer_side,
             dir,
             zookeeper,
+            is_founder: false,
         })
     }
 
@@ -269,6 +274,7 @@ impl Start {
             peer_side,
             dir,
             zookeeper,
+            is_founder,
         } = opened;
         peer_side.set_identity(data.identity);
         // A copy for a test may be meant to be unreachable, so no port is opened for it.
@@ -289,6 +295,7 @@ impl Start {
                 plan,
                 continued: dir.continued(),
                 is_given_back: matches!(zookeeper, ZookeeperData::GivenBack),
+                is_founder,
                 // If in doubt, the server waits to be named before it votes.
                 is_joining: dir.joining().is_so().unwrap_or(true),
                 lost_up_to: dir.joining().lost_up_to().unwrap_or(Some(u64::MAX)),
@@ -335,6 +342,7 @@ impl Opened {
             peer_side,
             dir,
             zookeeper,
+            is_founder,
         } = self;
         if data.as_ref().is_some_and(|it| !it.began_alone()) {
             dir.check_server(config.server_id.into())?;
@@ -368,6 +376,7 @@ impl Opened {
                 let starts_short = !config.etcd.listens_before_bootstrap && !peer_side.has_others();
                 data::install(dir, &first, config, starts_short, now_ms)?;
                 zookeeper.note_migrated(dir.places().1)?;
+                *is_founder = true;
                 None
             }
             Outcome::Join {

@@ -1,8 +1,11 @@
-//! The questions about features that release 0.3.0 and earlier ones ask and answer, because their status has no versions.
+//! The questions about features that release 0.3.0 and earlier ones ask and answer, because their status has no versions,
+//! and the confirmation that release 0.4.0 and earlier ones keep in the etcd store.
 
+use quorate_state::State;
 use quorate_state::internal::version;
+use quorate_state::kv::Note;
 
-use super::table::{Record, Versions};
+use super::table::{Record, Unconfirmed, Versions};
 use crate::health::Health;
 use crate::health::exchange::INTERVAL;
 use crate::health::messages::{Message, NoFields};
@@ -55,6 +58,22 @@ pub(super) async fn ask(health: &Health, server: u64) -> Option<Versions> {
         .with(version::KV_EXTENDED, confirms(kv_extended)?)
         .with(version::ADVANCE, extended && confirms(advances)?);
     Some(versions)
+}
+
+/// Ignores a silent member if an earlier release has noted that all members support `version`. That release keeps no record of
+/// the members that it adds later.
+pub(super) fn overrule(
+    health: &Health,
+    version: u8,
+    reason: Unconfirmed,
+) -> Result<(), Unconfirmed> {
+    let note = |state: &State| state.kv()?.note(Note::ExtendedRequests).map(drop);
+    match (version, reason) {
+        (version::KV_EXTENDED, Unconfirmed::Silent(_)) => {
+            health.replica.inspect(note).ok_or(reason)
+        }
+        _ => Err(reason),
+    }
 }
 
 /// Serves [`PeerRequest::KnowExtendedWrites`].

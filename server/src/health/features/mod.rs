@@ -14,21 +14,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_state::internal::{Command, version};
-use quorate_state::kv::Note;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub(crate) use self::table::{Records, Unconfirmed, Versions};
 use self::table::{Stage, Table};
 use super::Health;
+use super::diagnosis::{Culprit, Finding};
 use super::exchange::INTERVAL;
 use super::vitals::Vitals;
 use crate::raft::forwarding::VersionGate;
 use crate::system::log_limit::LogLimit;
 
-pub(super) struct Features {
+/// The name of each version, for `quorate health`.
+const NAMES: [(u8, &str); 4] = [
+    (version::KV, "the etcd API"),
+    (version::EXTENDED, "extended writes"),
+    (version::KV_EXTENDED, "large etcd transactions"),
+    (version::ADVANCE, "raising versions and counters"),
+];
+
+pub(crate) struct Features {
     table: Mutex<Table>,
     /// The process of each member that was last asked for its versions.
     asked_runs: Mutex<BTreeMap<u64, u32>>,
@@ -44,9 +52,16 @@ struct Published {
 }
 
 impl Features {
-    pub(super) fn new(server: u64, own: Versions) -> Self {
+    /// `founders` is given if this process has bootstrapped the ensemble, which then starts with this server's features.
+    pub(crate) fn new(server: u64, own: Versions, founders: Option<BTreeSet<u64>>) -> Self {
+        let mut table = Table::new(server, own);
+        if let Some(mut founders) = founders {
+            founders.remove(&server);
+            table.on_members(&BTreeSet::new());
+            table.on_members(&founders);
+        }
         Self {
-            table: Mutex::new(Table::new(server, own)),
+            table: Mutex::new(table),
             asked_runs: Mutex::default(),
             published: watch::Sender::default(),
             rejections: LogLimit::default(),
@@ -125,9 +140,48 @@ async fn ask_restarted(health: &Health) {
     join_all(Vec::from_iter(requests)).await;
 }
 
+/// Returns the table, and the other members. A server that is catching up passes through old memberships, which do not count.
+fn current(health: &Health) -> (MutexGuard<'_, Table>, BTreeSet<u64>) {
+    // Under the lock, so that the table sees the memberships in order.
+    let mut table = health.features.table.lock();
+    let now = health.raft.view();
+    let others = now.others();
+    if health.readiness.is_settled() && now.members().get_node(&health.server).is_some() {
+        table.on_members(&others);
+    }
+    (table, others)
+}
+
 fn check(health: &Health, version: u8, stage: Stage) -> Result<(), Unconfirmed> {
-    let others = health.raft.view().others();
-    health.features.table.lock().check(version, &others, stage)
+    let (table, others) = current(health);
+    table.check(version, &others, stage)
+}
+
+/// Names the features that are withheld, and the members that withhold them.
+pub(super) fn findings(health: &Health) -> Vec<Finding> {
+    let mut withheld: Vec<(Unconfirmed, Vec<&str>)> = Vec::new();
+    for (version, name) in NAMES {
+        let is_in_use = version == version::KV && health.replica.handshake_facts().has_kv();
+        let checked = check(health, version, Stage::Requested);
+        let checked = checked.or_else(|reason| legacy::overrule(health, version, reason));
+        let (Err(reason), false) = (checked, is_in_use) else {
+            continue;
+        };
+        match withheld.iter_mut().find(|(it, _)| *it == reason) {
+            Some((_, names)) => names.push(name),
+            None => withheld.push((reason, vec![name])),
+        }
+    }
+    let finding = |(reason, names): (Unconfirmed, Vec<&str>)| {
+        let (Unconfirmed::Unsupported(server) | Unconfirmed::Silent(server)) = reason;
+        Finding {
+            culprit: Culprit::Server,
+            servers: vec![server],
+            is_fault: false,
+            explanation: format!("features are withheld ({}): {reason}", names.join(", ")),
+        }
+    };
+    withheld.into_iter().map(finding).collect()
 }
 
 /// Checks that a command of this version may be proposed.
@@ -141,15 +195,10 @@ async fn confirm(health: &Health, version: u8, stage: Stage) -> Result<(), Uncon
         ask_restarted(health).await;
     }
     let checked = check(health, version, stage);
-    // The note says that the log may have this version already, so a member that was added since has to support it anyway.
-    if let (version::KV_EXTENDED, Err(Unconfirmed::Silent(_))) = (version, checked) {
+    if let Err(Unconfirmed::Silent(_)) = checked {
         health.replica.pause().over().await;
-        let note = health
-            .replica
-            .inspect(|it| it.kv()?.note(Note::ExtendedRequests).map(drop));
-        return checked.or_else(|silent| note.ok_or(silent));
     }
-    checked
+    checked.or_else(|reason| legacy::overrule(health, version, reason))
 }
 
 /// Updates what the ZooKeeper port offers, the log and the file, after a change of the table or of the members.

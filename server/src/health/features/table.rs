@@ -2,6 +2,9 @@
 //!
 //! Every record comes from its member's own answer. Servers pass their records on, and the newer record wins. So a
 //! confirmation outlasts the member's silence, and reaches servers that have never met that member.
+//!
+//! The exception is a founder or an added member that has never answered. It is presumed to support what the ensemble is using,
+//! because it has to apply those commands anyway. Any answer replaces that record.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +51,7 @@ impl Versions {
 pub(crate) struct Record {
     pub(super) versions: Versions,
     /// Orders the records of one member, and never falls: the wall clock of the server that got the answer, but later than the
-    /// record that it replaced. 0 is hearsay from a server of an earlier release, which passes on only some of the versions.
+    /// record that it replaced. 0 is a presumption, or hearsay from a server of an earlier release, which passes on only some of the versions.
     pub(super) answered_ms: u64,
 }
 
@@ -74,7 +77,7 @@ pub(crate) type Records = BTreeMap<u64, Record>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unconfirmed {
     #[error(
-        "server {0} runs a release without this feature, or has disabled it: upgrade that server"
+        "server {0} runs a release without this feature, or has disabled it with quorate.extendedWrites=false: upgrade that server, or change the setting"
     )]
     Unsupported(u64),
     #[error(
@@ -101,6 +104,8 @@ pub(super) struct Table {
     pub(super) records: Records,
     /// The members that answered the last request. No hearsay overrides their versions.
     answering: BTreeSet<u64>,
+    /// The other members when they were last known for certain.
+    others: Option<BTreeSet<u64>>,
 }
 
 impl Table {
@@ -110,6 +115,29 @@ impl Table {
             own,
             records: Records::new(),
             answering: BTreeSet::new(),
+            others: None,
+        }
+    }
+
+    /// Notes the current members. Those that were added since the last call inherit what all earlier members support.
+    pub(super) fn on_members(&mut self, others: &BTreeSet<u64>) {
+        if self.others.as_ref() == Some(others) {
+            return;
+        }
+        let Some(before) = self.others.replace(others.clone()) else {
+            return;
+        };
+        let records = before.iter().map(|server| self.record(*server).versions);
+        let versions = records.fold(self.own, Versions::intersection);
+        if versions == Versions::default() {
+            return;
+        }
+        for added in others.difference(&before) {
+            let answered_ms = 0;
+            self.records.entry(*added).or_insert(Record {
+                versions,
+                answered_ms,
+            });
         }
     }
 
@@ -288,6 +316,32 @@ mod tests {
         assert_eq!((check(&table), proposed(&table)), (Err(Silent(3)), Ok(())));
         hear(&mut table, versions, 10);
         assert_eq!(proposed(&table), Err(Unsupported(3)));
+    }
+
+    #[test]
+    fn an_added_member_inherits_what_all_have_confirmed_until_it_answers() {
+        let (mut adding, mut absent) = (table(1), table(2));
+        adding.on_members(&[2].into());
+        adding.on_members(&[2, 3].into());
+        assert_eq!(exchange(&mut adding, &mut absent), [Ok(()); 2]);
+        hear(&mut absent, Versions::BASE, 1);
+        assert_eq!(exchange(&mut adding, &mut absent), [Err(Unsupported(3)); 2]);
+    }
+
+    #[test]
+    fn no_other_silent_member_is_presumed_to_support_anything() {
+        let mut upgraded = table(1);
+        upgraded.on_members(&[2, 3].into());
+        assert_eq!(check(&upgraded), Err(Silent(3)));
+        upgraded.on_members(&[2, 3, 4].into());
+        assert!(!upgraded.records.contains_key(&4));
+
+        let mut withheld = table(1);
+        withheld.on_answer(2, Versions::own(false), 2);
+        withheld.on_members(&[2].into());
+        withheld.on_members(&[2, 3].into());
+        withheld.on_answer(2, new(), 3);
+        assert_eq!(check(&withheld), Err(Silent(3)));
     }
 
     #[test]

@@ -16,10 +16,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
-use super::spares::Spares;
 use super::{HostCheck, Peers};
 use crate::peers::frame::{self, Framing};
 use crate::peers::names::{Names, Resolved};
+use crate::peers::reports::has_reports;
 use crate::peers::traffic::PeerTraffic;
 use crate::peers::wire::{
     self, Frame, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, Refusal, RefusalCode,
@@ -35,10 +35,6 @@ use crate::system::tasks;
 const CONNECT_PATIENCE: Duration = Duration::from_millis(400);
 /// How long an attempt that has timed out continues, to measure a peer whose distance is not known yet.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
-/// See [`Target::silence_max`]. It outlasts a stall of the peer's disk.
-const IRREPLACEABLE_SILENCE_MAX: Duration = Duration::from_secs(300);
-/// How long the peer's host may leave data unacknowledged on a connection that cannot be replaced.
-const IRREPLACEABLE_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(10);
 /// How long the other side may take for its part: it may be busy.
 pub(super) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -48,13 +44,13 @@ pub(super) const NOT_AT_REMEMBERED_ADDRESS: &str =
 /// Another server, as this one sees it.
 #[derive(Debug)]
 pub(crate) struct Target {
+    policy: Arc<dyn PeerPolicy>,
     network: Arc<dyn Network>,
     book: Arc<AddressBook>,
     names: Arc<Names>,
     tls: Option<Arc<PeerTls>>,
     pub(super) server: u64,
     pub(super) traffic: Arc<PeerTraffic>,
-    pub(super) spares: Spares,
     /// The address that worked last, which is tried first.
     reached_at: Mutex<Option<String>>,
     /// The problem that was logged last; `None` while all is well.
@@ -64,13 +60,13 @@ pub(crate) struct Target {
 impl Target {
     pub(super) fn new(peers: &Peers, server: u64) -> Arc<Self> {
         Arc::new(Self {
+            policy: Arc::clone(&peers.policy),
             network: Arc::clone(&peers.network),
             book: Arc::clone(&peers.book),
             names: Arc::clone(&peers.names),
             tls: peers.tls.clone(),
             server,
             traffic: peers.traffic_with(server),
-            spares: Spares::default(),
             reached_at: Mutex::new(None),
             trouble: Mutex::new(None),
         })
@@ -79,32 +75,6 @@ impl Target {
     /// Extends a timeout by the round trips of a handshake.
     pub(super) fn with_round_trips(&self, timeout: Duration) -> Duration {
         self.traffic.with_round_trips(timeout)
-    }
-
-    /// Returns for how long a connection may be silent before it is closed. Closing one that cannot be replaced would turn a
-    /// pause of the peer into a lasting partition.
-    pub(super) fn silence_max(&self, usual: Duration) -> Duration {
-        self.prolonged(self.with_round_trips(usual))
-    }
-
-    /// Extends a timeout that closes a connection, if that cannot be replaced. Call this again while waiting,
-    /// because the extension ends when new connections work.
-    pub(super) fn prolonged(&self, timeout: Duration) -> Duration {
-        match self.traffic.is_irreplaceable.load(Relaxed) {
-            true => timeout.max(IRREPLACEABLE_SILENCE_MAX),
-            false => timeout,
-        }
-    }
-
-    /// Extends the kernel's timeout likewise. Call this before each request.
-    pub(super) fn prolong(&self, writer: &FrameWriter<WriteHalf>) {
-        if self.traffic.is_irreplaceable.load(Relaxed) {
-            // It fails only on a broken connection, which the request then finds.
-            writer
-                .io()
-                .give_up_after(IRREPLACEABLE_UNACKNOWLEDGED_MAX)
-                .ok();
-        }
     }
 
     /// Its addresses in the order to try them.
@@ -161,7 +131,7 @@ impl Target {
     }
 
     /// Logs a problem, unless it was logged last.
-    pub(super) fn on_trouble(&self, error: &PeerError) {
+    fn on_trouble(&self, error: &PeerError) {
         let text = error.to_string();
         let mut trouble = self.trouble.lock();
         if trouble.as_ref() == Some(&text) {
@@ -183,135 +153,158 @@ impl Target {
     }
 }
 
-/// An open connection after the handshake.
+/// An open connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) reader: FrameReader<ReadHalf>,
     pub(super) writer: FrameWriter<WriteHalf>,
-    /// The process at the other end; `None` without a handshake.
-    pub(super) host: Option<PeerIdentity>,
+    /// The handshake has agreed on progress reports.
+    pub(super) has_reports: bool,
     /// Its address was remembered, so it may lead to any machine.
     pub(super) is_remembered: bool,
 }
 
-/// Connects and does the handshake, unless the lane has a spare connection.
-pub(super) async fn dial(
-    policy: &Arc<dyn PeerPolicy>,
-    target: &Target,
-    lane: Lane,
-    term: u64,
-    check: Option<&dyn HostCheck>,
-) -> Result<Connection, PeerError> {
-    let server = target.server;
-    let dialled = match target.spares.take(lane, term, &target.traffic).await {
-        // The members may have changed since its handshake, which also lacked `check`.
-        Some(
-            spare @ Connection {
-                host: Some(host), ..
-            },
-        ) => {
-            let checked = check_host(&**policy, host, server, check).await;
-            checked
-                .map(|()| spare)
-                .map_err(|refusal| PeerError::Refused { server, refusal })
+/// Why a handshake has failed.
+#[derive(Clone, Debug)]
+pub(super) struct DialError {
+    pub(super) error: PeerError,
+    /// The process that has responded, if this server has refused it.
+    refused_host: Option<PeerIdentity>,
+}
+
+impl From<PeerError> for DialError {
+    fn from(error: PeerError) -> Self {
+        let refused_host = None;
+        Self {
+            error,
+            refused_host,
         }
-        _ => dial_once(&**policy, target, lane, term, check).await,
-    };
-    match &dialled {
-        Ok(_) => target.on_reached(),
-        Err(error) => {
-            if let PeerError::Refused { server, refusal } = error {
-                policy.on_refused(*server, refusal);
-                if matches!(
-                    refusal.code,
-                    RefusalCode::ReusedId | RefusalCode::Cluster | RefusalCode::WrongServer
-                ) {
-                    target.skip_address();
+    }
+}
+
+impl Target {
+    /// Connects and does the handshake. Returns the connection, and the process at its other end.
+    pub(super) async fn handshake(
+        &self,
+        lane: Lane,
+        term: u64,
+    ) -> Result<(Connection, PeerIdentity), DialError> {
+        let (mut connection, Welcome { version, host }) = self.say_hello(lane, term).await?;
+        if let Err(refusal) = self.check_host(host, None).await {
+            let server = self.server;
+            return Err(DialError {
+                error: PeerError::Refused { server, refusal },
+                refused_host: Some(host),
+            });
+        }
+        self.traffic.set_identity(host);
+        connection.has_reports = has_reports(version, lane);
+        let Connection { reader, writer, .. } = &mut connection;
+        reader.set_framing(Framing::of_version(version));
+        writer.set_framing(Framing::of_version(version));
+        reader.handshake_done();
+        reader.count_in(&self.traffic);
+        writer.count_in(&self.traffic);
+        Ok((connection, host))
+    }
+
+    async fn say_hello(&self, lane: Lane, term: u64) -> Result<(Connection, Welcome), PeerError> {
+        let server = self.server;
+        let unreadable = |error| self.unreachable(error);
+        let from = self.policy.own_identity();
+        let from =
+            from.ok_or_else(|| self.unreachable("this server has not joined an ensemble yet"))?;
+        let known = self.traffic.identity();
+        let known = known.filter(|known| known.cluster == from.cluster);
+        let mut connection = connect(self, known.is_some()).await?;
+        let hello = Hello {
+            versions: self.policy.versions(),
+            lane,
+            from,
+            to: server,
+            term,
+        };
+        let frame = self
+            .greet(&mut connection, Kind::Hello, &hello, HANDSHAKE_PATIENCE)
+            .await?
+            .ok_or_else(|| self.unreachable("the peer closed the connection"))?;
+        match frame.kind {
+            Kind::Welcome => {
+                let welcome: Welcome = frame.decode().map_err(unreadable)?;
+                let directory = |it: PeerIdentity| (it.cluster, it.server, it.incarnation);
+                if connection.is_remembered && known.map(directory) != Some(directory(welcome.host))
+                {
+                    return Err(self.unreachable(NOT_AT_REMEMBERED_ADDRESS));
                 }
+                Ok((connection, welcome))
             }
-            target.traffic.failures.fetch_add(1, Relaxed);
-            target.on_trouble(error);
-        }
-    }
-    dialled
-}
-
-pub(super) async fn dial_once(
-    policy: &dyn PeerPolicy,
-    target: &Target,
-    lane: Lane,
-    term: u64,
-    check: Option<&dyn HostCheck>,
-) -> Result<Connection, PeerError> {
-    let server = target.server;
-    let unreadable = |error| target.unreachable(error);
-    let refused = |refusal| PeerError::Refused { server, refusal };
-    let from = policy
-        .own_identity()
-        .ok_or_else(|| target.unreachable("this server has not joined an ensemble yet"))?;
-    let known = target.traffic.identity();
-    let known = known.filter(|known| known.cluster == from.cluster);
-    let mut connection = connect(target, known.is_some()).await?;
-    let hello = Hello {
-        versions: policy.versions(),
-        lane,
-        from,
-        to: server,
-        term,
-    };
-    let frame = target
-        .greet(&mut connection, Kind::Hello, &hello, HANDSHAKE_PATIENCE)
-        .await?
-        .ok_or_else(|| target.unreachable("the peer closed the connection"))?;
-    match frame.kind {
-        Kind::Welcome => {
-            let welcome: Welcome = frame.decode().map_err(unreadable)?;
-            let directory = |it: PeerIdentity| (it.cluster, it.server, it.incarnation);
-            if connection.is_remembered && known.map(directory) != Some(directory(welcome.host)) {
-                return Err(target.unreachable(NOT_AT_REMEMBERED_ADDRESS));
+            // A refusal has consequences, and does not show who has sent it.
+            Kind::Refused if connection.is_remembered => {
+                Err(self.unreachable(NOT_AT_REMEMBERED_ADDRESS))
             }
-            check_host(policy, welcome.host, server, check)
-                .await
-                .map_err(refused)?;
-            target.traffic.set_identity(welcome.host);
-            connection.host = Some(welcome.host);
-            let framing = Framing::of_version(welcome.version);
-            connection.reader.set_framing(framing);
-            connection.writer.set_framing(framing);
+            Kind::Refused => {
+                let refusal = frame.decode().map_err(unreadable)?;
+                Err(PeerError::Refused { server, refusal })
+            }
+            _ => Err(self.unreachable(frame.unexpected())),
         }
-        // A refusal has consequences, and does not show who has sent it.
-        Kind::Refused if connection.is_remembered => {
-            return Err(target.unreachable(NOT_AT_REMEMBERED_ADDRESS));
-        }
-        Kind::Refused => {
-            return Err(refused(frame.decode().map_err(unreadable)?));
-        }
-        _ => return Err(target.unreachable(frame.unexpected())),
     }
-    connection.reader.handshake_done();
-    connection.reader.count_in(&target.traffic);
-    connection.writer.count_in(&target.traffic);
-    Ok(connection)
-}
 
-/// Checks that the intended server has answered.
-async fn check_host(
-    policy: &dyn PeerPolicy,
-    host: PeerIdentity,
-    server: u64,
-    check: Option<&dyn HostCheck>,
-) -> Result<(), Refusal> {
-    if host.server != server {
-        let reason = format!(
-            "server {} responded at the address of server {server}: check the addresses",
-            host.server
-        );
-        return Err(Refusal::new(RefusalCode::WrongServer, reason));
+    /// Checks that the intended server has answered.
+    pub(super) async fn check_host(
+        &self,
+        host: PeerIdentity,
+        check: Option<&dyn HostCheck>,
+    ) -> Result<(), Refusal> {
+        if host.server != self.server {
+            let reason = format!(
+                "server {} responded at the address of server {}: check the addresses",
+                host.server, self.server
+            );
+            return Err(Refusal::new(RefusalCode::WrongServer, reason));
+        }
+        if let Some(check) = check {
+            check.check(host).await?;
+        }
+        self.policy.admit(host)
     }
-    if let Some(check) = check {
-        check.check(host).await?;
+
+    /// Acts on a failed dial that a request has waited for. `check` also sees a refused process, which may have to rejoin.
+    pub(super) async fn on_dial_failed(
+        &self,
+        failure: DialError,
+        check: Option<&dyn HostCheck>,
+    ) -> PeerError {
+        let checked = match failure.refused_host {
+            Some(host) => self.check_host(host, check).await,
+            None => Ok(()),
+        };
+        match (checked, failure.error) {
+            (Err(refusal), _) | (Ok(()), PeerError::Refused { refusal, .. }) => {
+                self.on_refused(refusal)
+            }
+            (Ok(()), error) => self.on_failed(error),
+        }
     }
-    policy.admit(host)
+
+    /// One of the two servers has refused the other.
+    pub(super) fn on_refused(&self, refusal: Refusal) -> PeerError {
+        let server = self.server;
+        self.policy.on_refused(server, &refusal);
+        if matches!(
+            refusal.code,
+            RefusalCode::ReusedId | RefusalCode::Cluster | RefusalCode::WrongServer
+        ) {
+            self.skip_address();
+        }
+        self.on_failed(PeerError::Refused { server, refusal })
+    }
+
+    fn on_failed(&self, error: PeerError) -> PeerError {
+        self.traffic.failures.fetch_add(1, Relaxed);
+        self.on_trouble(&error);
+        error
+    }
 }
 
 /// Connects to the first of its addresses that answers. With `may_remember`, the caller must check who responds on a
@@ -327,7 +320,7 @@ pub(super) async fn connect(target: &Target, may_remember: bool) -> Result<Conne
                 return Ok(Connection {
                     reader,
                     writer,
-                    host: None,
+                    has_reports: false,
                     is_remembered,
                 });
             }

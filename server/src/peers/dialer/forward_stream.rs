@@ -6,64 +6,73 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::connection::{Connection, Target, lost};
+use super::link::{Link, Loan};
 use crate::peers::PeerError;
-use crate::peers::wire::{Forward, Kind, Lane};
+use crate::peers::reports::LaneId;
+use crate::peers::wire::{Forward, Kind};
 
-/// How long a leader may accept no bytes.
-pub(super) const FORWARD_STALL_MAX: Duration = Duration::from_secs(5);
-
-/// An ordered stream of writes to the leader.
+/// An ordered stream of writes to the leader. It uses a single connection, and ends if that is replaced.
 #[derive(Debug)]
 pub struct ForwardStream {
-    pub(super) server: u64,
-    /// Each frame has it as its call number, because a spare connection may be older than the term.
-    pub(super) term: u64,
-    pub(super) connection: Connection,
-    pub(super) target: Arc<Target>,
-    pub(super) stall_max: Duration,
+    /// Each frame has it as its call number, because the connection may be older than the term.
+    term: u64,
+    loan: Loan,
 }
 
 impl ForwardStream {
+    /// The terms of a link's streams must not decrease: a release before 0.4.0 knows only the term of the handshake, and
+    /// rejects the writes because it no longer leads that term.
+    pub(super) async fn open(
+        link: Arc<Link>,
+        term: u64,
+        patience: Duration,
+    ) -> Result<Self, PeerError> {
+        let (server, ticket) = (link.target().server, link.ticket());
+        let patience = link.target().with_round_trips(patience);
+        link.set_term(term);
+        let loan = timeout(patience, link.borrow(LaneId::Forward, ticket, None))
+            .await
+            .map_err(|_| PeerError::Late { server, patience })??;
+        Ok(Self { term, loan })
+    }
+
     /// Sends commands as one frame. If this is cancelled, the stream must be dropped.
     ///
     /// # Errors
     ///
     /// [`PeerError`]: the leader may have accepted some of the commands.
     pub async fn send(&mut self, commands: &[Bytes]) -> Result<(), PeerError> {
-        let server = self.server;
-        self.target.prolong(&self.connection.writer);
-        let (writer, patience) = (&mut self.connection.writer, self.stall_max);
-        writer
-            .queue(Kind::Forward, self.term, &Forward(commands))
-            .map_err(|error| lost(server, error))?;
-        while !writer.is_empty() {
-            timeout(patience, writer.write_some())
-                .await
-                .map_err(|_| PeerError::Late { server, patience })?
-                .map_err(|error| lost(server, error))?;
-        }
-        Ok(())
+        let term = self.term;
+        self.loan.ready().await?;
+        self.loan
+            .send(|writer| writer.queue(Kind::Forward, term, &Forward(commands)))
+            .await
     }
 
-    /// Keeps the connection for the next stream to this server, in this term or a later one.
-    pub(crate) fn keep_as_spare(self) {
-        let spares = &self.target.spares;
-        spares.replace((Lane::Forward, self.term), self.connection);
+    /// Returns false if the leader runs an earlier release, so that lost writes go unnoticed.
+    pub(crate) fn has_reports(&self) -> bool {
+        self.loan.has_reports
+    }
+
+    /// Makes the next stream use a new connection, if one can be opened.
+    pub(crate) fn replace_connection(&mut self) {
+        self.loan.is_suspect = true;
     }
 
     /// Resolves when the leader ends the stream or rejects a write, with the reason. After [`PeerError::Failed`], the connection
     /// may still be usable. Cancel safe.
     pub async fn ended(&mut self) -> PeerError {
-        let server = self.server;
-        match self.connection.reader.next().await {
-            Ok(Some(frame)) if frame.kind == Kind::ForwardEnded => match frame.decode() {
-                Ok(reason) => PeerError::Failed { server, reason },
-                Err(error) => lost(server, error),
-            },
-            Ok(Some(frame)) => lost(server, frame.unexpected()),
-            Ok(None) => lost(server, "the connection was closed"),
-            Err(error) => lost(server, error),
+        let server = self.loan.host.server;
+        let frame = match self.loan.next_frame().await {
+            Ok(frame) if frame.kind == Kind::ForwardEnded => frame,
+            Ok(frame) => return self.loan.close(frame.unexpected()),
+            Err(error) => return error,
+        };
+        // An earlier release may discard further writes without closing the connection.
+        self.loan.is_suspect |= !self.loan.has_reports;
+        match frame.decode() {
+            Ok(reason) => PeerError::Failed { server, reason },
+            Err(error) => self.loan.close(error),
         }
     }
 }

@@ -3,78 +3,64 @@
 //! [`RpcLane::call`] waits for each response; with [`RpcLane::send`] and [`RpcLane::response`]
 //! several requests are under way.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connection::{Connection, Target, dial, lost, read_answer};
-use super::{HostCheck, RETRY_PAUSE, SILENCE_MAX};
+use super::HostCheck;
+use super::connection::{lost, read_answer};
+use super::link::{Link, Loan};
+use crate::peers::PeerError;
+use crate::peers::reports::LaneId;
 use crate::peers::traffic::PeerTraffic;
-use crate::peers::wire::{Frame, FrameReader, FrameWriter, Kind, Lane};
-use crate::peers::{PeerError, PeerPolicy};
-use crate::system::network::{ReadHalf, WriteHalf};
+use crate::peers::wire::{Frame, Kind};
+use crate::system::tasks;
 
 /// See the module's header.
 ///
 /// A call may be dropped at any time. Its request stays sent, and the response is skipped.
 #[derive(Debug)]
 pub struct RpcLane {
-    policy: Arc<dyn PeerPolicy>,
-    target: Arc<Target>,
-    lane: Lane,
+    link: Arc<Link>,
+    id: LaneId,
+    ticket: u64,
     check: Option<Arc<dyn HostCheck>>,
-    state: LaneState,
-    next_call: u64,
+    state: Borrowing,
 }
 
 #[derive(Debug)]
-enum LaneState {
-    Closed {
-        retry_at: Option<Instant>,
-    },
-    /// Dropping it ends the attempt.
-    Dialling(AbortOnDropHandle<Result<Connection, PeerError>>),
-    Open(Box<OpenLane>),
+enum Borrowing {
+    Idle,
+    /// In a task, so that a caller who gives up does not interrupt the check. Dropping it ends the attempt.
+    Waiting(AbortOnDropHandle<Result<Loan, PeerError>>),
+    Holding(Box<Calls>),
 }
 
 #[derive(Debug)]
-struct OpenLane {
-    connection: Connection,
-    /// Since when a response has been due, with nothing sent or received since.
-    waiting_since: Option<Instant>,
+struct Calls {
+    loan: Loan,
     last_sent: u64,
-    last_answered: Option<u64>,
+    last_answered: u64,
+    /// When a call was last sent with no other in flight.
+    waiting_since: Instant,
 }
 
 impl RpcLane {
-    pub(super) fn new(policy: Arc<dyn PeerPolicy>, target: Arc<Target>, lane: Lane) -> Self {
+    pub(super) fn new(link: Arc<Link>, id: LaneId, check: Option<Arc<dyn HostCheck>>) -> Self {
         Self {
-            policy,
-            target,
-            lane,
-            check: None,
-            state: LaneState::Closed { retry_at: None },
-            next_call: 0,
+            ticket: link.ticket(),
+            link,
+            id,
+            check,
+            state: Borrowing::Idle,
         }
     }
 
-    /// Makes every connection of this lane pass `check` first.
-    #[must_use]
-    pub(crate) fn checked_by(self, check: Arc<dyn HostCheck>) -> Self {
-        Self {
-            check: Some(check),
-            ..self
-        }
-    }
-
-    /// Sends a request and waits for its response: at most `patience` for the bytes to be accepted,
-    /// and as long again for the response. The connection is closed only if no call at all was
-    /// answered for so long.
+    /// Sends a request and waits for its response, until nothing was sent or received for `patience`.
     ///
     /// # Errors
     ///
@@ -86,22 +72,12 @@ impl RpcLane {
         expected: Kind,
         patience: Duration,
     ) -> Result<A, PeerError> {
-        let server = self.target.server;
-        self.give_up_when_silent(patience);
-        self.open().await?;
-        self.next_call += 1;
-        let call = self.next_call;
-        let LaneState::Open(open) = &mut self.state else {
-            return Err(lost(server, "the connection was closed"));
-        };
-        let answered = open.call(kind, call, message, patience).await;
-        match answered {
-            Ok(Some(frame)) => read_answer(server, &frame, expected),
-            Ok(None) => {
-                self.give_up_when_silent(patience);
-                Err(PeerError::Late { server, patience })
+        let call = self.send(kind, message).await?;
+        loop {
+            let frame = self.next_frame(patience).await?;
+            if frame.call == call {
+                return read_answer(self.server(), &frame, expected);
             }
-            Err(error) => Err(self.lose(&error)),
         }
     }
 
@@ -112,14 +88,17 @@ impl RpcLane {
     /// [`PeerError`].
     pub async fn send<Q: Serialize>(&mut self, kind: Kind, message: &Q) -> Result<u64, PeerError> {
         self.open().await?;
-        self.next_call += 1;
-        let call = self.next_call;
-        let queued = match &mut self.state {
-            LaneState::Open(open) => open.queue(kind, call, message),
-            _ => Err(io::ErrorKind::NotConnected.into()),
-        };
-        queued.map_err(|error| self.lose(&error))?;
-        Ok(call)
+        let calls = self.calls()?;
+        let queued = calls
+            .loan
+            .call(|writer, call| writer.queue(kind, call, message));
+        if let Ok(call) = queued {
+            if calls.last_answered == calls.last_sent {
+                calls.waiting_since = Instant::now();
+            }
+            calls.last_sent = call;
+        }
+        queued.inspect_err(|_| self.release())
     }
 
     /// The next response, and the number of its call: it may be one that was given up. Sends what
@@ -128,183 +107,100 @@ impl RpcLane {
     /// # Errors
     ///
     /// [`PeerError`], also when nothing was sent or received for `patience` plus the measured
-    /// round trip, or for longer if the connection cannot be replaced. Then the connection is closed.
+    /// round trip. All requests in flight are then given up.
     pub async fn response<A: DeserializeOwned>(
         &mut self,
         expected: Kind,
         patience: Duration,
     ) -> Result<(u64, A), PeerError> {
-        let server = self.target.server;
-        let patience = patience + self.target.traffic.round_trip();
-        loop {
-            let LaneState::Open(open) = &mut self.state else {
-                return Err(lost(server, "the connection was closed"));
-            };
-            let since = *open.waiting_since.get_or_insert_with(Instant::now);
-            let deadline = || since + self.target.prolonged(patience);
-            let check_at = deadline().min(Instant::now() + patience);
-            match timeout_at(check_at, open.next_frame()).await {
-                Ok(Ok(frame)) => return Ok((frame.call, read_answer(server, &frame, expected)?)),
-                Ok(Err(error)) => return Err(self.lose(&error)),
-                Err(_) if open.waiting_since == Some(since) && Instant::now() >= deadline() => {
-                    let patience = deadline() - since;
-                    self.close();
-                    return Err(PeerError::Late { server, patience });
-                }
-                Err(_) => {}
-            }
+        let patience = patience + self.traffic().round_trip();
+        let frame = self.next_frame(patience).await;
+        let frame = frame.inspect_err(|_| self.release())?;
+        Ok((frame.call, read_answer(self.server(), &frame, expected)?))
+    }
+
+    /// Keeps the loan after [`PeerError::Late`].
+    async fn next_frame(&mut self, patience: Duration) -> Result<Frame, PeerError> {
+        let frame = self.calls()?.next_frame(patience).await;
+        if matches!(frame, Err(PeerError::Lost { .. })) {
+            self.release();
+        }
+        frame
+    }
+
+    fn calls(&mut self) -> Result<&mut Calls, PeerError> {
+        let server = self.server();
+        match &mut self.state {
+            Borrowing::Holding(calls) => Ok(calls),
+            _ => Err(lost(server, "the connection was closed")),
         }
     }
 
-    fn lose(&mut self, error: &io::Error) -> PeerError {
-        self.close();
-        lost(self.target.server, error)
-    }
-
-    /// Makes sure that there is a connection. Cancel safe: the attempt goes on.
+    /// Makes sure that a request can be sent. Cancel safe: the attempt continues.
     pub(crate) async fn open(&mut self) -> Result<(), PeerError> {
-        if let LaneState::Closed { retry_at } = &self.state {
-            if let Some(retry_at) = retry_at
-                && *retry_at > Instant::now()
-            {
-                sleep_until(*retry_at).await;
-            }
-            let (policy, target) = (Arc::clone(&self.policy), Arc::clone(&self.target));
-            let (lane, check) = (self.lane, self.check.clone());
-            let dialling = crate::system::tasks::spawn(async move {
-                dial(&policy, &target, lane, 0, check.as_deref()).await
-            });
-            self.state = LaneState::Dialling(AbortOnDropHandle::new(dialling));
-        }
-        if let LaneState::Dialling(dialling) = &mut self.state {
-            let dialled = dialling
-                .await
-                .unwrap_or_else(|error| Err(lost(self.target.server, error)));
-            match dialled {
-                Ok(connection) => {
-                    self.state = LaneState::Open(Box::new(OpenLane {
-                        connection,
-                        waiting_since: None,
-                        last_sent: 0,
-                        last_answered: None,
-                    }));
-                }
-                Err(error) => {
-                    self.state = LaneState::Closed {
-                        retry_at: Some(Instant::now() + RETRY_PAUSE),
-                    };
-                    return Err(error);
-                }
+        if let Borrowing::Holding(calls) = &mut self.state {
+            let Err(error) = calls.loan.ready().await else {
+                return Ok(());
+            };
+            let has_lost_calls = calls.last_answered != calls.last_sent;
+            self.release();
+            if has_lost_calls {
+                return Err(error);
             }
         }
-        if let LaneState::Open(open) = &self.state {
-            self.target.prolong(&open.connection.writer);
+        if let Borrowing::Idle = self.state {
+            let (link, check) = (Arc::clone(&self.link), self.check.clone());
+            let (id, ticket) = (self.id, self.ticket);
+            let task = tasks::spawn(async move { link.borrow(id, ticket, check.as_deref()).await });
+            self.state = Borrowing::Waiting(AbortOnDropHandle::new(task));
+        }
+        if let Borrowing::Waiting(task) = &mut self.state {
+            let borrowed = task.await;
+            self.state = Borrowing::Idle;
+            self.state = Borrowing::Holding(Box::new(Calls {
+                loan: borrowed.map_err(|error| lost(self.server(), error))??,
+                last_sent: 0,
+                last_answered: 0,
+                waiting_since: Instant::now(),
+            }));
         }
         Ok(())
     }
 
-    /// Closes the connection. The next call opens another one at once.
-    pub(crate) fn close(&mut self) {
-        self.state = LaneState::Closed { retry_at: None };
-    }
-
-    fn give_up_when_silent(&mut self, patience: Duration) {
-        if let LaneState::Open(open) = &self.state
-            && let Some(since) = open.waiting_since
-            && since.elapsed() >= self.target.prolonged(patience.max(SILENCE_MAX / 2))
-        {
-            self.close();
-        }
-    }
-
-    /// The connection itself, for messages that are not calls.
-    pub(crate) fn halves(
-        &mut self,
-    ) -> Option<(&mut FrameReader<ReadHalf>, &mut FrameWriter<WriteHalf>)> {
-        match &mut self.state {
-            LaneState::Open(open) => {
-                let connection = &mut open.connection;
-                Some((&mut connection.reader, &mut connection.writer))
-            }
-            _ => None,
-        }
+    /// Gives up the requests in flight, and returns the lane to its link until the next request.
+    pub(crate) fn release(&mut self) {
+        self.state = Borrowing::Idle;
     }
 
     pub(crate) fn traffic(&self) -> &PeerTraffic {
-        &self.target.traffic
-    }
-
-    /// Closes the connection if a response has been due for too long, counted from `since`. Returns whether it did.
-    pub(crate) fn close_if_silent(&mut self, since: Instant, timeout: Duration) -> bool {
-        let limit = self.target.silence_max(timeout.max(SILENCE_MAX / 2));
-        let is_silent = since.elapsed() >= limit;
-        if is_silent {
-            self.close();
-        }
-        is_silent
+        &self.link.target().traffic
     }
 
     pub(crate) fn server(&self) -> u64 {
-        self.target.server
+        self.link.target().server
     }
 }
 
-impl OpenLane {
-    fn queue<Q: Serialize>(&mut self, kind: Kind, call: u64, message: &Q) -> io::Result<()> {
-        self.connection.writer.queue(kind, call, message)?;
-        self.last_sent = call;
-        self.waiting_since.get_or_insert_with(Instant::now);
-        Ok(())
-    }
-
-    /// `None` after `patience`.
-    async fn call<Q: Serialize>(
-        &mut self,
-        kind: Kind,
-        call: u64,
-        message: &Q,
-        patience: Duration,
-    ) -> io::Result<Option<Frame>> {
-        self.queue(kind, call, message)?;
-        // Any progress counts, as a long batch takes time on a slow network.
-        while !self.connection.writer.is_empty() {
-            match timeout(patience, self.connection.writer.write_some()).await {
-                Ok(written) => written?,
-                Err(_) => return Ok(None),
-            }
-        }
-        let deadline = Instant::now() + patience;
-        loop {
-            let Ok(frame) = timeout_at(deadline, self.next_frame()).await else {
-                return Ok(None);
-            };
-            let frame = frame?;
-            if frame.call == call {
-                return Ok(Some(frame));
-            }
-        }
-    }
-
+impl Calls {
     /// The next response to any call, while what is queued is sent. Cancel safe.
-    async fn next_frame(&mut self) -> io::Result<Frame> {
-        let Connection { reader, writer, .. } = &mut self.connection;
+    async fn next_frame(&mut self, patience: Duration) -> Result<Frame, PeerError> {
+        let mut since = self.waiting_since;
         let frame = loop {
-            tokio::select! {
-                biased;
-                frame = reader.next() => break frame?.ok_or(io::ErrorKind::UnexpectedEof)?,
-                written = writer.write_some(), if !writer.is_empty() => {
-                    written?;
-                    self.waiting_since = Some(Instant::now());
-                }
+            if let Ok(frame) = timeout_at(since + patience, self.loan.next_frame()).await {
+                break frame?;
             }
+            let advanced_at = self.loan.advanced_at()?;
+            if advanced_at <= since {
+                let server = self.loan.host.server;
+                return Err(PeerError::Late { server, patience });
+            }
+            (since, self.waiting_since) = (advanced_at, advanced_at);
         };
-        if frame.call > self.last_sent || Some(frame.call) <= self.last_answered {
-            let text = "received a response to a request that was never sent";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        if frame.call > self.last_sent || frame.call <= self.last_answered {
+            let reason = "received a response to a request that was never sent";
+            return Err(self.loan.close(reason));
         }
-        self.last_answered = Some(frame.call);
-        // The late response to an abandoned call shows that the peer is alive.
-        self.waiting_since = (frame.call < self.last_sent).then(Instant::now);
+        self.last_answered = frame.call;
         Ok(frame)
     }
 }

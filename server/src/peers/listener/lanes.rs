@@ -4,7 +4,6 @@
 //! one stream of forwarded writes is served for each server: a new one first ends the old one. The size of frames and
 //! the responses under way are bounded; at a bound a peer is not read from.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::pin::pin;
@@ -12,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesOrdered;
-use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
-use tokio_util::sync::CancellationToken;
 
+use super::inbound::Inbound;
 use super::{Ended, Reader, Writer};
-use crate::peers::dialer::BUSY_INTERVAL;
+use crate::peers::reports::{LaneId, REPORT_INTERVAL};
 use crate::peers::wire::{
     self, Append, Frame, Hello, Kind, Lane, PeerIdentity, SnapshotBegin, SnapshotChunk,
     SnapshotTaken, Transfer, VoteAsked, WireError,
@@ -37,103 +36,115 @@ const APPENDS_BYTES_MAX: usize = 16 << 20;
 /// The acknowledgements of a receiver's progress reports queue behind the snapshot. The limit also frees the receiver for
 /// another snapshot if the sender's machine has failed.
 const SNAPSHOT_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
-
-/// The one stream of forwarded writes that each server has.
-#[derive(Debug, Default)]
-pub(super) struct ForwardStreams(Mutex<BTreeMap<u64, ForwardStream>>);
-
-#[derive(Debug, Default)]
-struct ForwardStream {
-    stop: CancellationToken,
-    /// Held by the task that serves the stream.
-    running: Arc<tokio::sync::Mutex<()>>,
-}
-
-impl ForwardStreams {
-    /// Ends the server's stream, if it has one, and returns what the next one is stopped by, and has to hold.
-    fn replace(&self, from: u64) -> (CancellationToken, Arc<tokio::sync::Mutex<()>>) {
-        let mut streams = self.0.lock();
-        let stream = streams.entry(from).or_default();
-        stream.stop.cancel();
-        stream.stop = CancellationToken::new();
-        (stream.stop.clone(), Arc::clone(&stream.running))
-    }
-}
+/// How long a connection that has ended is still read.
+const LINGER_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn serve<S: Service>(
     service: &Arc<S>,
-    forwards: &ForwardStreams,
     hello: &Hello,
-    reader: Reader,
-    writer: Writer,
+    inbound: Inbound<'_>,
 ) -> Result<(), Ended> {
-    let from = hello.from.server;
-    match hello.lane {
-        Lane::Replication | Lane::Heartbeat => serve_appends(service, from, reader, writer).await,
-        Lane::Snapshot => serve_snapshots(service, reader, writer).await,
-        Lane::Control => serve_control(service, hello.from, reader, writer).await,
-        Lane::Forward => serve_forwards(service, forwards, hello, reader, writer).await,
-    }
+    let replaced = inbound.claimant.replaced.clone();
+    let served = match hello.lane {
+        Lane::Replication | Lane::Heartbeat => {
+            let serving = serve_appends(service, hello.from.server, inbound);
+            replaced.run_until_cancelled(serving).await
+        }
+        Lane::Control => {
+            let serving = serve_control(service, hello.from, inbound);
+            replaced.run_until_cancelled(serving).await
+        }
+        Lane::Snapshot => Some(serve_snapshots(service, inbound.reader, inbound.writer).await),
+        Lane::Forward => Some(serve_forwards(service, hello, inbound).await),
+    };
+    served.unwrap_or(Ok(()))
 }
 
 async fn serve_forwards<S: Service>(
     service: &Arc<S>,
-    forwards: &ForwardStreams,
     hello: &Hello,
-    mut reader: Reader,
-    mut writer: Writer,
+    mut inbound: Inbound<'_>,
 ) -> Result<(), Ended> {
-    let from = hello.from.server;
-    let (stop, running) = forwards.replace(from);
-    // The old stream ends between two frames, so none of its writes can follow those of the new
-    // one.
-    let running = running.lock().await;
-    let mut term = hello.term;
-    let mut forwarded = service.open_forwarded(from, term);
-    let reason = loop {
+    let Some(reason) = take_forwards(service, hello, &mut inbound).await? else {
+        return Ok(());
+    };
+    let Inbound {
+        mut reader,
+        mut writer,
+        ..
+    } = inbound;
+    writer.queue(Kind::ForwardEnded, 0, &reason)?;
+    let ending = async {
+        writer.flush().await?;
+        // The follower must not send its next stream on this connection.
+        drop(writer);
+        linger(&mut reader).await;
+        Ok(())
+    };
+    // The connection may no longer deliver anything.
+    timeout(LINGER_MAX, ending).await.unwrap_or(Ok(()))
+}
+
+/// Returns the reason if this server ends the stream.
+async fn take_forwards<S: Service>(
+    service: &Arc<S>,
+    hello: &Hello,
+    inbound: &mut Inbound<'_>,
+) -> Result<Option<String>, Ended> {
+    let replaced = inbound.claimant.replaced.clone();
+    let mut replaced = pin!(replaced.cancelled());
+    let (mut turn, mut stream) = (None, None::<(u64, S::Forwarded)>);
+    loop {
+        let refused = stream.as_ref().map(|(_, forwarded)| forwarded.refused());
         let frame = tokio::select! {
             biased;
-            () = stop.cancelled() => break "replaced by a newer stream from the same server".to_owned(),
-            // The follower begins a new epoch. It does so on this connection if it cannot open another.
-            () = forwarded.refused(), if writer.is_empty() => {
-                writer.queue(Kind::ForwardEnded, 0, &"a write was refused")?;
+            () = &mut replaced => break,
+            // The follower begins a new epoch on the same connection.
+            Some(()) = OptionFuture::from(refused) => {
+                inbound.writer.queue(Kind::ForwardEnded, 0, &"a write was refused")?;
                 continue;
             }
-            written = writer.write_some(), if !writer.is_empty() => {
-                written?;
-                continue;
-            }
-            frame = reader.next() => frame?,
+            frame = inbound.next(false) => frame?,
         };
         let Some(frame) = frame else {
-            return Ok(());
+            return Ok(None);
         };
         if frame.kind != Kind::Forward {
             return Err(frame.unexpected().into());
         }
-        // The connection was opened ahead of an election that took more than one term. Earlier releases send 0.
-        if frame.call > term {
-            term = frame.call;
-            forwarded = service.open_forwarded(from, term);
+        if inbound.freshness.is_stale() {
+            let reason = "a write was delayed by an outage";
+            inbound.writer.queue(Kind::ForwardEnded, 0, &reason)?;
+            continue;
         }
+        // The old stream ends between two frames, so none of its writes can follow those of this one. An earlier release
+        // sends no claim.
+        if turn.is_none() {
+            let waiting = inbound.claimant.claim(LaneId::Forward).lock_owned();
+            turn = tokio::select! {
+                biased;
+                () = &mut replaced => break,
+                turn = inbound.while_busy(waiting) => Some(turn?),
+            };
+        }
+        // The connection serves the term of its handshake and all later ones. Releases before 0.4.0 send 0.
+        let term = frame.call.max(hello.term);
+        stream.take_if(|(current, _)| *current < term);
+        let open = || (term, service.open_forwarded(hello.from.server, term));
+        let (_, forwarded) = stream.get_or_insert_with(open);
         let commands = wire::decode_forward(frame.body)?;
-        if let Err(reason) = forwarded.take(commands).await {
-            break reason;
+        if let Err(reason) = inbound.while_busy(forwarded.take(commands)).await? {
+            return Ok(Some(reason));
         }
-    };
-    // The next stream must not wait for the end of this connection, which may no longer deliver anything.
-    drop(running);
-    writer.queue(Kind::ForwardEnded, 0, &reason)?;
-    writer.flush().await?;
-    linger(&mut reader).await;
-    Ok(())
+    }
+    let reason = "replaced by a newer stream from the same server";
+    Ok(Some(reason.to_owned()))
 }
 
 /// Reads what is still arriving: closing earlier could destroy the last response on its way.
 async fn linger(reader: &mut Reader) {
-    const PATIENCE: Duration = Duration::from_secs(1);
     let read = async { while let Ok(Some(_)) = reader.next().await {} };
-    timeout(PATIENCE, read).await.ok();
+    timeout(LINGER_MAX, read).await.ok();
 }
 
 /// Queues a response.
@@ -154,8 +165,7 @@ fn reply<T: Serialize>(
 async fn serve_appends<S: Service>(
     service: &Arc<S>,
     from: u64,
-    mut reader: Reader,
-    mut writer: Writer,
+    mut inbound: Inbound<'_>,
 ) -> Result<(), Ended> {
     let mut answers = FuturesOrdered::new();
     let mut unanswered_bytes = 0;
@@ -168,10 +178,9 @@ async fn serve_appends<S: Service>(
             biased;
             Some((call, bytes, answer)) = answers.next(), if !answers.is_empty() => {
                 unanswered_bytes -= bytes;
-                reply(&mut writer, Kind::Appended, call, answer)?;
+                reply(&mut inbound.writer, Kind::Appended, call, answer)?;
             }
-            written = writer.write_some(), if !writer.is_empty() => written?,
-            frame = reader.next(), if has_room => {
+            frame = inbound.next(!has_room) => {
                 let Some(frame) = frame? else {
                     return Ok(());
                 };
@@ -232,11 +241,11 @@ async fn take_snapshot<I: Incoming>(
 ) -> Result<Result<SnapshotTaken, ServiceError>, Ended> {
     writer.io().give_up_after(SNAPSHOT_UNACKNOWLEDGED_MAX)?;
     let mut missing = begin.length;
-    let (mut report_at, mut reported) = (Instant::now() + BUSY_INTERVAL, (missing, 0));
+    let (mut report_at, mut reported) = (Instant::now() + REPORT_INTERVAL, (missing, 0));
     loop {
         // The sender cannot see how its kernel's buffer drains into a slow link.
         if Instant::now() >= report_at {
-            report_at = Instant::now() + BUSY_INTERVAL;
+            report_at = Instant::now() + REPORT_INTERVAL;
             let position = (missing, reader.buffered());
             if std::mem::replace(&mut reported, position) != position {
                 writer.queue(Kind::Busy, call, &())?;
@@ -283,7 +292,7 @@ pub(super) async fn while_busy<T>(
 ) -> Result<T, Ended> {
     let mut work = pin!(work);
     loop {
-        match timeout(BUSY_INTERVAL, work.as_mut()).await {
+        match timeout(REPORT_INTERVAL, work.as_mut()).await {
             Ok(done) => return Ok(done),
             Err(_) => {
                 writer.queue(Kind::Busy, call, &())?;
@@ -297,16 +306,16 @@ pub(super) async fn while_busy<T>(
 async fn serve_control<S: Service>(
     service: &Arc<S>,
     from: PeerIdentity,
-    mut reader: Reader,
-    mut writer: Writer,
+    mut inbound: Inbound<'_>,
 ) -> Result<(), Ended> {
     // Dropped with the connection, as then nobody waits for the responses.
     let mut answers: JoinSet<Result<Vec<u8>, WireError>> = JoinSet::new();
-    let mut busy = interval(BUSY_INTERVAL);
+    let mut busy = interval(REPORT_INTERVAL);
     busy.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let has_reports = inbound.has_reports();
     loop {
         tokio::select! {
-            frame = reader.next(), if answers.len() < ANSWERS_MAX => match frame? {
+            frame = inbound.next(answers.len() >= ANSWERS_MAX) => match frame? {
                 Some(frame) => {
                     let service = Arc::clone(service);
                     answers.spawn(on_this_host(async move {
@@ -317,10 +326,12 @@ async fn serve_control<S: Service>(
             },
             Some(answer) = answers.join_next(), if !answers.is_empty() => {
                 let frame = answer.map_err(io::Error::other)??;
-                writer.queue_frame(&frame);
+                inbound.writer.queue_frame(&frame);
             }
-            written = writer.write_some(), if !writer.is_empty() => written?,
-            _ = busy.tick(), if !answers.is_empty() => writer.queue(Kind::Busy, 0, &())?,
+            // An earlier release closes a connection that is silent during a request.
+            _ = busy.tick(), if !answers.is_empty() && !has_reports => {
+                inbound.writer.queue(Kind::Busy, 0, &())?;
+            }
         }
     }
 }

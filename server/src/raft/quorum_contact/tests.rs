@@ -195,6 +195,24 @@ fn a_read_index_counts_as_contact_from_its_request_once_it_is_applied() {
 }
 
 #[test]
+fn a_follower_that_lags_by_less_than_the_limit_keeps_contact_however_often_it_requests_a_read_index()
+ {
+    let (begun, steps) = (Instant::now(), 1_000);
+    let at = |index: u32| begun + LIMIT * index / steps;
+    let contact = QuorumContact::new(LIMIT, HEARTBEAT, begun);
+    for index in 0..4 * steps {
+        contact.on_confirmed(index.into(), at(index));
+        if let Some(applied) = index.checked_sub(steps * 4 / 5) {
+            contact.count_applied(|| Some(applied.into()));
+            assert!(
+                contact.majority_at().unwrap() + LIMIT > at(index),
+                "{index}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_restarted_follower_knows_its_leader_from_a_read_index_before_the_first_heartbeat() {
     let now = Instant::now();
     let raft = view(FOLLOWS, &[&[1, 2, 3]]);

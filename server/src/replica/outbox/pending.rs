@@ -218,6 +218,16 @@ impl PendingReplies {
         }
     }
 
+    /// Returns when the oldest request arrived that waits for the log or for the leader. A handshake counts from time 0.
+    pub(crate) fn waiting_since_us(&self) -> Option<u64> {
+        self.queue.iter().find_map(|pending| match pending {
+            PendingReply::Handshake { .. } => Some(0),
+            PendingReply::Write { since_us, .. } => Some(*since_us),
+            PendingReply::Deferred { reply, .. } => Some(reply.since_us),
+            PendingReply::Local(_) => None,
+        })
+    }
+
     /// Whether a write waits for its reply.
     pub fn has_writes(&self) -> bool {
         self.queue.iter().any(PendingReply::is_write)

@@ -252,7 +252,7 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::LostEntriesIgnored, W::Gray),
         (C::PeerChecksumIgnored, W::Gray),
         (C::StallIgnored, W::Gray),
-        (C::ResendsAfterLateHeartbeat, W::Gray),
+        (C::SlowDeliveryIsOverdue, W::Gray),
         (C::LogSearchBisects, W::Gray),
         (C::EmptyDiskVotes, life(Three, &[Act::WipeWhileBehind])),
         (C::AddressesOfTheLog, life(Three, &[Act::TestCopy])),

@@ -109,6 +109,8 @@ struct Wires {
     links: BTreeMap<Way, Link>,
     /// The next connection that carries these bytes on this way stops delivering.
     swallow_trigger: Option<(Way, &'static [u8])>,
+    /// The time after which a firewall on a way forgets an idle connection.
+    idle_limits: BTreeMap<Way, Duration>,
     listeners: BTreeMap<SocketAddr, Listening>,
     /// The name service: what each name has meant, the last of them now.
     names: BTreeMap<String, Vec<Node>>,
@@ -140,6 +142,8 @@ struct Connection {
     sides: [Side; 2],
     /// When the request for it arrives, and where, until it has been answered.
     requested: Option<(Instant, SocketAddr)>,
+    /// When it last carried a segment; `None` once a firewall has forgotten it.
+    active_at: Option<Instant>,
 }
 
 impl Connection {
@@ -216,6 +220,7 @@ impl SimNetwork {
             slow: BTreeMap::new(),
             links: BTreeMap::new(),
             swallow_trigger: None,
+            idle_limits: BTreeMap::new(),
             listeners: BTreeMap::new(),
             names: BTreeMap::new(),
             name_services: BTreeMap::new(),
@@ -292,6 +297,23 @@ impl SimNetwork {
     /// Makes the next connection that carries `bytes` on this way acknowledge data without delivering it, as a stuck proxy does.
     pub fn swallow_from(&self, way: Way, bytes: &'static [u8]) {
         self.0.lock().swallow_trigger = Some((way, bytes));
+    }
+
+    /// Makes a firewall between two proxies forget the connections on these ways that are idle for `limit`. The proxies
+    /// acknowledge whatever is sent afterwards, so neither kernel notices. `None` removes the firewall.
+    pub fn forget_idle(&self, ways: &[Way], limit: Option<Duration>) {
+        let limits = &mut self.0.lock().idle_limits;
+        limits.retain(|way, _| !ways.contains(way));
+        limits.extend(ways.iter().filter_map(|way| Some((*way, limit?))));
+    }
+
+    /// Makes that firewall forget all current connections on these ways, as when it restarts.
+    pub fn forget_connections(&self, ways: &[Way]) {
+        for connection in self.0.lock().connections.values_mut() {
+            if ways.contains(&(connection.sides[0].node, connection.sides[1].node)) {
+                connection.active_at = None;
+            }
+        }
     }
 
     /// `None` repairs the node's name service.
@@ -425,10 +447,16 @@ impl Wires {
 
     /// Sends a segment to `side` of a connection.
     fn send(&mut self, id: u64, side: usize, mut segment: Segment) {
-        let Some(connection) = self.connections.get(&id) else {
+        let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
         let way = (connection.sides[1 - side].node, connection.sides[side].node);
+        let (now, idle_limit) = (Instant::now(), self.idle_limits.get(&way));
+        let is_known = |at: &Instant| idle_limit.is_none_or(|limit| now < *at + *limit);
+        connection.active_at = connection.active_at.filter(is_known).map(|_| now);
+        if connection.active_at.is_none() {
+            return;
+        }
         if connection.sides[side].broken.is_some() {
             // A machine that is there again knows nothing of the connection, and says so.
             if !matches!(segment, Segment::Reset) && self.is_up(way.1) {
@@ -436,7 +464,6 @@ impl Wires {
             }
             return;
         }
-        let now = Instant::now();
         let mut at = now + self.travel_time(way);
         let mut is_blocked = self.blocked.contains(&way);
         if let (Some(link), Segment::Bytes(bytes)) = (self.links.get_mut(&way), &mut segment) {
@@ -703,9 +730,12 @@ impl Network for Nic {
                 });
                 let requested = Some((at, address));
                 let connection = wires.number();
-                wires
-                    .connections
-                    .insert(connection, Connection { sides, requested });
+                let opening = Connection {
+                    sides,
+                    requested,
+                    active_at: Some(at),
+                };
+                wires.connections.insert(connection, opening);
                 wires.schedule(at, connection);
                 End {
                     network: self.network.clone(),

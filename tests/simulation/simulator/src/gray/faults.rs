@@ -33,6 +33,10 @@ pub enum Fault {
     FollowerDiskHangs,
     /// A follower catches up over a link with little bandwidth.
     ThinLink,
+    /// A burst of writes leaves a follower on a thin link some seconds behind.
+    Burst,
+    /// A firewall between proxies forgets all connections between the servers.
+    ConnectionsForgotten,
     /// All links damage some of their packets.
     Damage,
     /// A fault that does nothing until a failover or a restart.
@@ -40,7 +44,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::None,
         Self::LeaderKilled,
         Self::LeaderLosesPower,
@@ -49,6 +53,8 @@ impl Fault {
         Self::LinkCut,
         Self::FollowerDiskHangs,
         Self::ThinLink,
+        Self::Burst,
+        Self::ConnectionsForgotten,
         Self::Damage,
     ];
 }
@@ -164,6 +170,14 @@ impl Run {
             }
             Fault::Latent(cell) => self.play_cell(cell, leader).await?,
             Fault::ThinLink => self.catch_up_on_a_thin_link(leader, follower).await?,
+            Fault::Burst => self.lag_after_a_burst(leader, follower).await?,
+            Fault::ConnectionsForgotten => {
+                for id in self.ensemble.ids() {
+                    network.forget_connections(&self.ways_of(id));
+                }
+                let written = self.writes.write_at(follower, 100);
+                self.bounds.within(limit, "a write", written).await?;
+            }
             Fault::Damage => {
                 let ids = self.ensemble.ids();
                 let sessions = join_all(ids.iter().map(|id| session_at(&network, *id)));
@@ -191,6 +205,40 @@ impl Run {
                     .await?;
             }
         }
+        Ok(())
+    }
+
+    /// The follower's client only pings, so it has to stay connected.
+    async fn lag_after_a_burst(&mut self, leader: u64, follower: u64) -> Result<(), String> {
+        const COUNT: usize = 24;
+        const BYTES: usize = 50_000;
+        const BYTES_PER_SECOND: u32 = 400_000;
+        let (network, limit) = (self.ensemble.network.clone(), self.plan.recovery_limit());
+        let mut idle = self.session(follower).await?;
+        let mut writer = self.session(leader).await?;
+        let way = [(node(leader), node(follower))];
+        let thin = LinkFaults {
+            bytes_per_second: Some(BYTES_PER_SECOND),
+            is_fair: true,
+            ..LinkFaults::default()
+        };
+        network.set_faults(&way, thin);
+        let caught_up = async {
+            self.writes.burst(&mut writer, COUNT, BYTES).await;
+            self.writes.write_at(follower, 100).await;
+        };
+        let limit = Duration::from_secs((COUNT * BYTES) as u64) / BYTES_PER_SECOND + 2 * limit;
+        let listening = async {
+            while idle.is_connected() {
+                idle.listen(Instant::now() + limit).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = self.bounds.within(limit, "catching up", caught_up) => done?,
+            () = listening => return Err("a follower that lags has disconnected an idle client".to_owned()),
+        }
+        network.set_faults(&way, LinkFaults::default());
         Ok(())
     }
 

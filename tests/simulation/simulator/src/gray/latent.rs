@@ -23,6 +23,11 @@ pub(super) const SNAPSHOT_ENTRIES: usize = 100;
 const SLOW_LOOKUP: Duration = Duration::from_secs(5);
 const SLOW_SYNC_MS: u32 = 200;
 const CONGESTED_ROUND_TRIP_MS: u32 = 400;
+/// Shorter than the wait before a trigger.
+const IDLE_LIMIT: Duration = Duration::from_secs(4);
+/// Longer than any timeout of a connection, and shorter than `tickTime` × `syncLimit`.
+const BLIP: Duration = Duration::from_secs(6);
+const ELECTIONS: usize = 5;
 /// The interval of the connection tests, two attempts, and the exchange of reports. Round trips are added.
 const DIAGNOSED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -35,6 +40,8 @@ pub enum Latent {
     FullDisk,
     SlowDisk,
     CongestedLink,
+    /// A firewall between proxies forgets idle connections.
+    IdleForgotten,
 }
 
 /// The servers that have the fault.
@@ -54,6 +61,10 @@ pub enum Trigger {
     RollingRestart,
     /// A follower restarts after the leader has purged the entries that it lacks.
     Snapshot,
+    /// No packet passes between the servers for a few seconds.
+    Blip,
+    /// One leader after another is paused until it is replaced.
+    Elections,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +75,10 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// Any 126 consecutive numbers cover the matrix. Any 7 cover each latent fault, each scope and each trigger.
+    /// Any N consecutive numbers cover the matrix.
+    pub const COUNT: u64 = 8 * 3 * 8;
+
+    /// The first 8 numbers cover each latent fault, each scope and each trigger.
     pub fn numbered(number: u64) -> Self {
         use {Latent::*, Trigger::*};
         let latents = [
@@ -75,20 +89,23 @@ impl Cell {
             FullDisk,
             SlowDisk,
             CongestedLink,
+            IdleForgotten,
         ];
         let triggers = [
             LeaderKilled,
             LeaderPaused,
-            LeaderStopped,
-            Transfer,
+            Blip,
+            Elections,
             RollingRestart,
             Snapshot,
+            LeaderStopped,
+            Transfer,
         ];
-        let number = usize::try_from(number % 126).unwrap_or(0);
+        let number = usize::try_from(number % Self::COUNT).unwrap_or(0);
         Self {
-            latent: latents[number % 7],
-            scope: [Scope::Leader, Scope::Follower, Scope::All][(number + number / 42) % 3],
-            trigger: triggers[number % 6],
+            latent: latents[number % 8],
+            scope: [Scope::Leader, Scope::Follower, Scope::All][number % 3],
+            trigger: triggers[(number + number / 8) % 8],
         }
     }
 }
@@ -116,7 +133,7 @@ impl Run {
             Scope::Follower => vec![follower],
             Scope::All => ids.clone(),
         };
-        // The servers have opened their spare connections by then.
+        // The servers have opened all lanes by then.
         sleep(DIAGNOSED_WITHIN + 10 * self.plan.round_trip.time()).await;
         let unaffected_limit = self.plan.recovery_limit();
         for id in &affected {
@@ -134,7 +151,11 @@ impl Run {
         let (leader, diagnosis) = self.diagnose().await?;
         let is_named = |id| diagnosis.findings.iter().any(|it| it.servers.contains(id));
         // Congestion shows only against faster links, and a full disk only once the log needs another segment.
-        let has_to_be_named = !matches!(cell.latent, Latent::CongestedLink | Latent::FullDisk);
+        // No connection is ever idle.
+        let has_to_be_named = !matches!(
+            cell.latent,
+            Latent::CongestedLink | Latent::FullDisk | Latent::IdleForgotten
+        );
         if has_to_be_named && !affected.iter().any(is_named) {
             return Err(format!("the fault is not named: {diagnosis:?}"));
         }
@@ -148,8 +169,11 @@ impl Run {
         let follower = follower.unwrap_or(leader % self.plan.servers + 1);
         self.trigger(&setting, leader, follower).await?;
         network.unblock(|_| true);
-        self.ensemble.bury();
+        if let Some((id, exit)) = self.ensemble.bury().pop() {
+            return Err(format!("server {id} has exited: {exit:?}"));
+        }
         for id in ids {
+            network.forget_idle(&self.ways_of(id), None);
             network.set_name_service(node(id), None);
             self.ensemble.disk(id).memory().set_capacity(None);
             self.ensemble.thaw(id);
@@ -179,6 +203,7 @@ impl Run {
                 self.plan.sync.ms = self.plan.sync.ms.max(SLOW_SYNC_MS);
                 self.ensemble.disk(id).set_sync_ms(self.plan.sync.ms.into());
             }
+            Latent::IdleForgotten => network.forget_idle(&ways, Some(IDLE_LIMIT)),
             Latent::CongestedLink => {
                 self.plan.round_trip.ms = self.plan.round_trip.ms.max(CONGESTED_ROUND_TRIP_MS);
                 network.slow_down(&ways, Some(self.plan.round_trip.time() / 2));
@@ -294,9 +319,38 @@ impl Run {
                 }
                 return self.write_without(setting, None).await;
             }
+            Trigger::Blip => {
+                for id in self.ensemble.ids() {
+                    self.ensemble.network.block(&self.ways_of(id));
+                }
+                sleep(BLIP).await;
+                self.ensemble.network.unblock(|_| true);
+                // That has also removed the firewall.
+                for id in &setting.affected {
+                    self.begin_latent(setting.cell.latent, *id);
+                }
+                return self.write_without(setting, None).await;
+            }
+            Trigger::Elections => return self.replace_leaders(setting).await,
             Trigger::Snapshot => return self.catch_up_by_snapshot(setting, leader, follower).await,
         }
         self.write_without(setting, Some(leader)).await
+    }
+
+    async fn replace_leaders(&mut self, setting: &Setting) -> Result<(), String> {
+        // Servers with full disks may be unable to elect a leader.
+        let count = match setting.cell.latent {
+            Latent::FullDisk => 1,
+            _ => ELECTIONS,
+        };
+        for _ in 0..count {
+            let (leader, _) = self.diagnose().await?;
+            self.ensemble.freeze(leader);
+            self.write_without(setting, Some(leader)).await?;
+            self.ensemble.thaw(leader);
+            self.write_without(setting, None).await?;
+        }
+        Ok(())
     }
 
     async fn catch_up_by_snapshot(

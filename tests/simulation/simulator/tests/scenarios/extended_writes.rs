@@ -9,7 +9,8 @@ use quorate_protocol::extension::{ExtendedWrite, Subtree};
 use quorate_sim::calm;
 use quorate_sim::ensemble::{Ensemble, node};
 use quorate_sim::gray::session_at;
-use quorate_sim::network::ways_between;
+use quorate_sim::network::{SimNetwork, Weather, ways_between};
+use quorate_sim::verdict::play;
 use tokio::time::sleep;
 
 /// More than one status exchange.
@@ -98,6 +99,42 @@ fn the_leader_rejects_a_write_whose_proposer_has_not_heard_of_a_withdrawal() {
             assert!(rejected_by_leader > 0, "the proposer always knew");
         },
     );
+}
+
+#[test]
+fn a_new_ensemble_has_its_features_although_a_member_has_never_started() {
+    play(1, false, async |trace| {
+        let weather = Weather {
+            latency_ms: (0, 1),
+            loss: 0.0,
+        };
+        let network = SimNetwork::new(1, weather, trace.clone());
+        let delivering = tokio::spawn(network.clone().run());
+        let mut ensemble = Ensemble::new(1, calm::settings(3), network, trace);
+        ensemble.start(1);
+        ensemble.start(2);
+        drop(session_at(&ensemble.network, 1).await);
+        sleep(NOTICE_MAX).await;
+        assert!(offers_advances(&ensemble, 1).await && offers_advances(&ensemble, 2).await);
+        let blamed = |ensemble: &Ensemble| {
+            let diagnosis = ensemble.server(1).unwrap().services().consensus.diagnosis();
+            Vec::from_iter(
+                diagnosis
+                    .findings
+                    .into_iter()
+                    .map(|it| (it.servers, it.is_fault)),
+            )
+        };
+        assert_eq!(blamed(&ensemble), []);
+
+        ensemble.keys = vec![("quorate.extendedWrites", "false".to_owned())];
+        ensemble.start(3);
+        drop(session_at(&ensemble.network, 3).await);
+        sleep(NOTICE_MAX).await;
+        assert!(!offers_advances(&ensemble, 1).await);
+        assert_eq!(blamed(&ensemble), [(vec![3], false)]);
+        delivering.abort();
+    });
 }
 
 #[test]

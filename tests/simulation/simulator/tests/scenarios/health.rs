@@ -109,7 +109,7 @@ fn a_partitioned_minority_sends_its_clients_away_before_their_leases_end() {
 }
 
 #[test]
-fn a_follower_whose_only_write_stream_is_swallowed_sends_its_clients_away_after_a_long_stall() {
+fn a_follower_whose_only_write_stream_is_swallowed_sends_its_clients_away() {
     with_servers(3, async |ensemble, leader| {
         let (follower, network) = (leader % 3 + 1, &ensemble.network);
         let way = (node(follower), node(leader));
@@ -122,11 +122,8 @@ fn a_follower_whose_only_write_stream_is_swallowed_sends_its_clients_away_after_
             data: Data::default(),
             version: -1,
         };
-        assert!(client.call(set, seconds(25)).await.is_none());
-        // So far, the stream may merely be slow.
-        assert!(admits_clients(&ensemble, follower));
-        sleep(seconds(25)).await;
-        assert!(!admits_clients(&ensemble, follower));
+        assert!(client.call(set, seconds(5)).await.is_none());
+        assert!(!client.is_connected() && !admits_clients(&ensemble, follower));
         assert!(write(&mut session_at(network, leader).await, 1).await);
         network.unblock(|_| true);
         let resumes = async { write(&mut session_at(network, follower).await, 1).await };
@@ -194,20 +191,32 @@ fn a_session_survives_a_partition_of_all_servers_for_longer_than_its_timeout() {
 }
 
 #[test]
-fn a_follower_that_falls_behind_sends_its_clients_away_until_it_has_caught_up() {
+fn a_follower_that_falls_behind_keeps_the_clients_that_it_can_answer_until_the_sync_limit() {
     with_servers(3, async |ensemble, leader| {
         let (follower, network) = (leader % 3 + 1, &ensemble.network);
-        let mut client = session_at(network, follower).await;
+        let mut idle = session_at(network, follower).await;
+        let mut syncing = session_at(network, follower).await;
         let mut writer = session_at(network, leader).await;
-        // The writer adds about 40 kB per second. The link still delivers several entries per second.
+        // The writer adds about 40 kB per second, so the lag reaches 10 s after about 15 s.
         let way = [(node(leader), node(follower))];
         let thin = LinkFaults {
             bytes_per_second: Some(15_000),
+            is_fair: true,
             ..LinkFaults::default()
         };
         network.set_faults(&way, thin);
         while_writing(&mut writer, 2_000, async {
-            assert!(!stays_connected(&mut client, LEASE_LEFT + seconds(1)).await);
+            let begun = Instant::now();
+            let sync = async {
+                sleep(seconds(6)).await;
+                assert!(!admits_clients(&ensemble, follower));
+                let sync = Request::Sync { path: "/".into() };
+                let outcome = syncing.call(sync, syncing.session_timeout() / 5).await;
+                assert!(outcome.is_none() && !syncing.is_connected());
+            };
+            let (_, stays) = tokio::join!(sync, stays_connected(&mut idle, seconds(12)));
+            assert!(stays);
+            assert!(!stays_connected(&mut idle, seconds(18) - begun.elapsed()).await);
             let applied = ensemble.applied()[&follower];
             for _ in 0..100 {
                 assert!(!admits_clients(&ensemble, follower));
@@ -220,6 +229,62 @@ fn a_follower_that_falls_behind_sends_its_clients_away_until_it_has_caught_up() 
         // What is already on the link still arrives slowly.
         sleep(seconds(30)).await;
         assert!(admits_clients(&ensemble, follower));
+    });
+}
+
+#[test]
+fn a_follower_that_gets_entries_but_cannot_reach_the_leader_sends_its_readers_away() {
+    with_servers(3, async |ensemble, leader| {
+        let (follower, network) = (leader % 3 + 1, &ensemble.network);
+        let mut reader = session_at(network, follower).await;
+        let mut writer = session_at(network, leader).await;
+        network.filter(node(follower), node(leader));
+        while_writing(&mut writer, 1, async {
+            assert!(!stays_connected(&mut reader, LEASE_LEFT * 2 / 3).await);
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_forwarded_write_that_a_partition_has_delayed_is_not_applied_unless_it_is_sent_again() {
+    with_servers(3, async |mut ensemble, leader| {
+        let (follower, network) = (leader % 3 + 1, ensemble.network.clone());
+        let mut client = session_at(&network, follower).await;
+        let mut reader = session_at(&network, leader).await;
+        network.block(&ways_of(&ensemble, follower));
+        let set = Request::SetData {
+            path: "/".into(),
+            data: Data::from(vec![1]),
+            version: -1,
+        };
+        assert!(client.call(set, seconds(3)).await.is_none());
+        let applied = ensemble.applied()[&leader];
+        // Its kernel still delivers the write.
+        ensemble.freeze(follower);
+        reader.listen(Instant::now() + seconds(2)).await;
+        network.unblock(|_| true);
+        reader.listen(Instant::now() + seconds(2)).await;
+        assert_eq!(ensemble.applied()[&leader], applied);
+    });
+}
+
+#[test]
+fn a_large_write_crosses_the_thin_link_of_a_follower_once_in_each_direction() {
+    const BYTES: usize = 900_000;
+    with_servers(3, async |ensemble, leader| {
+        let (follower, network) = (leader % 3 + 1, &ensemble.network);
+        let mut client = session_at(network, follower).await;
+        let ways = ways_between(node(leader), [node(follower)]);
+        let thin = LinkFaults {
+            bytes_per_second: Some(300_000),
+            is_fair: true,
+            ..LinkFaults::default()
+        };
+        network.set_faults(&ways, thin);
+        assert!(write(&mut client, BYTES).await);
+        let sent = network.sent_bytes(&ways);
+        assert!(sent < 2 * BYTES * 11 / 10, "{sent} bytes");
     });
 }
 

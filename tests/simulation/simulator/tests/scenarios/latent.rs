@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_checker::history::{Data, Request};
+use quorate_server::consensus::vitals::Culprit;
 use quorate_sim::calm::{self, next_leader};
 use quorate_sim::ensemble::{Ensemble, node};
 use quorate_sim::gray::{
@@ -42,19 +43,19 @@ fn play(cells: impl IntoIterator<Item = Cell>) {
 
 #[test]
 fn consecutive_seeds_cover_the_matrix() {
-    let cells: BTreeSet<Cell> = (1_000..1_126).map(Cell::numbered).collect();
-    assert_eq!(cells.len(), 7 * 3 * 6);
+    let cells: BTreeSet<Cell> = (1_000..1_000 + Cell::COUNT).map(Cell::numbered).collect();
+    assert_eq!(cells.len(), 8 * 3 * 8);
 }
 
 #[test]
 fn each_latent_fault_is_named_and_survived() {
-    play((0..7).map(Cell::numbered));
+    play((0..8).map(Cell::numbered));
 }
 
 #[test]
 #[ignore = "release check: takes several minutes"]
 fn every_cell_of_the_matrix_recovers() {
-    play((0..126).map(Cell::numbered));
+    play((0..Cell::COUNT).map(Cell::numbered));
 }
 
 #[test]
@@ -214,7 +215,57 @@ fn a_failover_needs_neither_a_name_server_nor_a_new_connection() {
 }
 
 #[test]
-fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_replaced() {
+fn blips_and_any_number_of_elections_need_no_new_connection() {
+    play([Trigger::Blip, Trigger::Elections].map(|trigger| Cell {
+        latent: Latent::OutboundBlocked,
+        scope: Scope::All,
+        trigger,
+    }));
+}
+
+#[test]
+fn the_first_write_after_a_quiet_time_is_prompt_behind_a_firewall_that_forgets_idle_connections() {
+    with_three(async |ensemble, leader| {
+        for id in ensemble.ids() {
+            let ways = ways_of(&ensemble, id);
+            ensemble.network.forget_idle(&ways, Some(seconds(2)));
+        }
+        let mut client = session_at(&ensemble.network, leader % 3 + 1).await;
+        client.listen(Instant::now() + seconds(15)).await;
+        let written = timeout(Duration::from_millis(100), overwrite(&mut client, 1)).await;
+        assert_eq!((written, ensemble.leaders()), (Ok(true), vec![leader]));
+    });
+}
+
+#[test]
+fn a_member_that_can_only_dial_out_is_diagnosed() {
+    with_three(async |mut ensemble, leader| {
+        let (member, network) = (leader % 3 + 1, ensemble.network.clone());
+        let mut inbound = ways_of(&ensemble, member);
+        inbound.retain(|(_, to)| *to == node(member));
+        let blamed = |ensemble: &Ensemble| {
+            let diagnosis = ensemble
+                .server(leader)
+                .unwrap()
+                .services()
+                .consensus
+                .diagnosis();
+            Vec::from_iter(diagnosis.findings.into_iter().map(|it| it.culprit))
+        };
+        ensemble.kill(member);
+        network.block_new(&inbound);
+        assert!(overwrite(&mut session_at(&network, leader).await, 1).await);
+        ensemble.start(member);
+        sleep(seconds(15)).await;
+        assert_eq!(blamed(&ensemble), [Culprit::Link]);
+        network.unblock(|_| true);
+        sleep(seconds(5)).await;
+        assert_eq!(blamed(&ensemble), []);
+    });
+}
+
+#[test]
+fn a_leader_that_cannot_reconnect_resumes_when_its_followers_disks_and_its_links_recover() {
     with_three(async |ensemble, leader| {
         let mut client = session_at(&ensemble.network, leader).await;
         let mut outbound = ways_of(&ensemble, leader);
@@ -237,8 +288,8 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
                 );
             }
         };
-        // This entry ends the leader's connections for entries, and the spare ones too.
-        let loses_connections = async {
+        // This entry blocks the leader's connections for entries.
+        let blocks_connections = async {
             let small_packets = LinkFaults {
                 segment_bytes_max: Some(1_500),
                 ..LinkFaults::default()
@@ -254,7 +305,7 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
                 .network
                 .set_faults(&outbound, LinkFaults::default());
         };
-        tokio::join!(loses_connections, stalls);
+        tokio::join!(blocks_connections, stalls);
         tokio::time::sleep_until(ends).await;
         let mut client = session_at(&ensemble.network, leader % 3 + 1).await;
         let is_written = overwrite(&mut client, 1).await;
@@ -263,10 +314,9 @@ fn a_leader_that_cannot_reconnect_after_its_followers_disks_have_stalled_is_repl
             "{:?}",
             ends.elapsed()
         );
-        let next = next_leader(&ensemble, Some(leader), seconds(1))
-            .await
-            .unwrap();
-        let server = ensemble.server(next).unwrap();
+        sleep(seconds(1)).await;
+        let server = ensemble.server(leader).unwrap();
+        assert_eq!(ensemble.leaders(), [leader]);
         assert_eq!(server.services().consensus.commit_stall(), None);
     });
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::future::join_all;
 use quorate_client::environment::{Clock, Process};
 use quorate_client::metrics::Metrics;
 use quorate_client::{Client, ClientBuilder, SessionState};
@@ -127,6 +128,45 @@ fn holders_keep_working_and_free_locks_are_granted_whichever_server_fails() {
             );
         }
     }
+}
+
+#[test]
+fn holders_that_write_keep_their_locks_on_a_follower_that_lags() {
+    calm::with_ensemble(1, (0, 1), calm::settings(3), async |ensemble, leader| {
+        let follower = leader % 3 + 1;
+        let mut holders = Vec::new();
+        for number in 0..8 {
+            let builder = builder(&ensemble, number).leave_silent_server(false);
+            let client = connect_to(&ensemble, follower, builder).await;
+            let lock = Mutex::new(&client, &format!("/held-{number}"));
+            holders.push((client, lock.acquire().await.expect("a free lock")));
+            sleep(TIMEOUT / 3 / 8).await;
+        }
+        let thin = LinkFaults {
+            bytes_per_second: Some(100_000),
+            is_fair: true,
+            ..LinkFaults::default()
+        };
+        ensemble
+            .network
+            .set_faults(&[(node(leader), node(follower))], thin);
+        let writer = connect_to(&ensemble, leader, builder(&ensemble, 99)).await;
+        for number in 0..16 {
+            let path = format!("/large-{number}");
+            writer
+                .create(&path, vec![0; 50_000])
+                .await
+                .expect("a write");
+        }
+        // A write delays the pings behind it. Its outcome is unknown if the client is moved.
+        let writes = (0..).zip(&holders).map(async |(number, (client, _))| {
+            sleep(TIMEOUT / 16 * number).await;
+            client.create(&format!("/own-{number}"), "").await.ok();
+        });
+        tokio::join!(join_all(writes), sleep(2 * TIMEOUT));
+        let stopped = Vec::from_iter(holders.iter().map(|(_, it)| it.lease().is_stopping()));
+        assert_eq!(stopped, [false; 8]);
+    });
 }
 
 #[test]
