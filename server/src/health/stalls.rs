@@ -61,7 +61,7 @@ pub(crate) async fn watch(health: &Health) {
 struct Intake {
     /// The last applied zxid, the entries that have been stored, and the bytes of those that are arriving.
     counts: (Zxid, u64, u64),
-    changed_at: Instant,
+    changed_at: Option<Instant>,
 }
 
 impl Intake {
@@ -70,14 +70,14 @@ impl Intake {
         let arriving = health.peers.traffic.receiving_bytes.load(Relaxed);
         Self {
             counts: (health.replica.last_zxid(), stored, arriving),
-            changed_at: Instant::now(),
+            changed_at: None,
         }
     }
 
     fn update(&mut self, health: &Health) {
-        let now = Self::new(health);
-        if now.counts != self.counts {
-            *self = now;
+        let counts = Self::new(health).counts;
+        if counts != self.counts {
+            (self.counts, self.changed_at) = (counts, Some(Instant::now()));
         }
     }
 }
@@ -150,11 +150,11 @@ impl Watcher<'_> {
         }
     }
 
-    /// Keeps the clients that can still be answered. Resolves when no entry has arrived or been applied for `allowance`, or
+    /// Keeps the clients that can still be answered. Resolves when entries no longer arrive and none are applied, or
     /// when no leader confirms this server: the sessions of clients that only read would then expire.
     async fn lag_until_stalled(&self, mut intake: Intake, allowance: Duration) {
         let (health, limit) = (self.health, allowance + self.step * LAG_CHECKS);
-        while intake.changed_at.elapsed() < allowance
+        while intake.changed_at.is_some_and(|at| at.elapsed() < limit)
             && health.readiness.reads.failing_for() < limit
         {
             if !health.readiness.is_slow() {
