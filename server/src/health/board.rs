@@ -45,8 +45,6 @@ struct Inner {
 pub(crate) struct Received {
     pub(crate) vitals: Vitals,
     pub(crate) at: Instant,
-    /// Since when its reports have been arriving without a gap.
-    pub(crate) since: Instant,
 }
 
 impl Received {
@@ -104,9 +102,7 @@ impl Board {
                 first_reported: now,
             }),
         }
-        let previous = inner.reports.get(&server).filter(|it| it.is_current(now));
-        let (at, since) = (now, previous.map_or(now, |it| it.since));
-        inner.reports.insert(server, Received { vitals, at, since });
+        inner.reports.insert(server, Received { vitals, at: now });
     }
 
     /// `took` is `None` if there was no response.

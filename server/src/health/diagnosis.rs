@@ -237,7 +237,7 @@ impl Reports {
                 }
             }
         }
-        // Such a server never catches up, so it measures no links itself.
+        // Such a server never joins or catches up, so it measures no links itself.
         for (&server, reason) in &self.outbound_only {
             let own = self.own;
             let symptom = format!(

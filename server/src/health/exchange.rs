@@ -49,6 +49,7 @@ impl Health {
 
     pub(crate) fn answer_vitals(&self, from: u64, vitals: Vitals) -> Vitals {
         if self.raft.view().members().get_node(&from).is_some() {
+            self.peers.traffic_with(from).on_status_request();
             self.on_report(from, Some(vitals));
         }
         self.own_vitals()
@@ -186,13 +187,14 @@ impl Health {
         diagnosis
     }
 
-    /// Returns why connections to `server` fail, if its own connections have kept delivering its reports meanwhile.
+    /// Returns why connections to `server` fail, if its own connections have kept working meanwhile.
     fn outbound_only(&self, server: u64) -> Option<(u64, String)> {
         let (since, error) = self.peers.unreachable_since(server)?;
-        let report = self.board.report(server, Instant::now())?;
-        let is_settled =
-            report.at >= since.max(report.since) + Duration::from_millis(LINK_SETTLED_MS);
-        is_settled.then(|| (server, connections::reason(error)))
+        let (first, last) = self.peers.traffic_with(server).status_requests()?;
+        let is_settled = last >= since.max(first) + Duration::from_millis(LINK_SETTLED_MS);
+        // A refusal has come from the server.
+        (is_settled && matches!(error, PeerError::Unreachable { .. }))
+            .then(|| (server, connections::reason(error)))
     }
 
     pub(crate) fn reports(&self) -> Reports {

@@ -221,9 +221,7 @@ impl LeadershipManager {
             }
             let report = self.health.board.report(server, now);
             let (report, reported_at) = match report {
-                Some(Received { vitals, at, .. }) if vitals.receiving_bytes.is_some() => {
-                    (vitals, at)
-                }
+                Some(Received { vitals, at }) if vitals.receiving_bytes.is_some() => (vitals, at),
                 // An earlier release does not report its progress. A slow link or disk would not break the connection.
                 _ if traffic.loses_entries.load(Relaxed) && responds(server) => {
                     (report.map(|it| it.vitals).unwrap_or_default(), now)

@@ -254,6 +254,12 @@ impl<S: Service> PeerPort<S> {
         writer: &mut Writer,
     ) -> Result<(), Ended> {
         let asked = request.plain;
+        let own_cluster = self.policy.own_identity().map(|it| it.cluster);
+        if let Some(peers) = &self.peers
+            && (asked.cluster == 0 || Some(asked.cluster) == own_cluster)
+        {
+            peers.traffic_with(asked.server).on_status_request();
+        }
         let reply = match request.extension.zip(self.policy.status_extension()) {
             Some((body, it)) => it.0.respond(asked, body, self.peers.as_ref()).await,
             None => None,

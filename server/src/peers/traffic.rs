@@ -23,6 +23,9 @@ const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(60);
 /// A peer counts as silent once a response is overdue by a round trip and this margin.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(20);
 
+/// A running server requests a status from its peers more often than this.
+const REQUEST_GAP_MAX: Duration = Duration::from_secs(3);
+
 /// The last two independent samples of a delay.
 #[derive(Debug, Default)]
 struct Samples {
@@ -91,6 +94,8 @@ pub(crate) struct PeerTraffic {
     pub(crate) loses_entries: AtomicBool,
     /// Has a receiver while a snapshot is being sent to the peer.
     pub(crate) snapshot_transfers: AssertUnwindSafe<watch::Sender<()>>,
+    /// The first and the last of the status requests that the peer has been sending without a gap.
+    status_requests: AssertUnwindSafe<Mutex<Option<(Instant, Instant)>>>,
     /// The process that completed the last handshake.
     identity: AssertUnwindSafe<Mutex<Option<PeerIdentity>>>,
 }
@@ -111,6 +116,19 @@ impl PeerTraffic {
         if identity.is_none_or(|known| known.incarnation == from.incarnation) {
             *identity = Some(from);
         }
+    }
+
+    /// The peer has requested this server's status, so it is running and can connect to this server.
+    pub(crate) fn on_status_request(&self) {
+        let now = Instant::now();
+        let first = self.status_requests().map_or(now, |(first, _)| first);
+        *self.status_requests.lock() = Some((first, now));
+    }
+
+    /// Returns the first and the last of the peer's status requests, unless they have ceased.
+    pub(crate) fn status_requests(&self) -> Option<(Instant, Instant)> {
+        let requests = *self.status_requests.lock();
+        requests.filter(|(_, last)| last.elapsed() < REQUEST_GAP_MAX)
     }
 
     pub(super) fn on_request(&self) {

@@ -239,6 +239,10 @@ fn the_first_write_after_a_quiet_time_is_prompt_behind_a_firewall_that_forgets_i
 
 #[test]
 fn a_member_that_can_only_dial_out_is_diagnosed() {
+    [false, true].into_iter().for_each(diagnose_outbound_only);
+}
+
+fn diagnose_outbound_only(has_lost_its_data: bool) {
     with_three(async |mut ensemble, leader| {
         let (member, network) = (leader % 3 + 1, ensemble.network.clone());
         let mut inbound = ways_of(&ensemble, member);
@@ -253,6 +257,9 @@ fn a_member_that_can_only_dial_out_is_diagnosed() {
             Vec::from_iter(diagnosis.findings.into_iter().map(|it| it.culprit))
         };
         ensemble.kill(member);
+        if has_lost_its_data {
+            ensemble.replace_disk(member);
+        }
         network.block_new(&inbound);
         assert!(overwrite(&mut session_at(&network, leader).await, 1).await);
         ensemble.start(member);
