@@ -72,7 +72,7 @@ async fn why_not_serving(health: &Health) -> String {
     let voters = now.voters();
     if !health.membership.has_members() {
         return "this server has no data yet, and no leader has contacted it: add it to the \
-             members' server.N lines, or with a reconfig"
+             members' server.N lines, or with a reconfig, and check that they can connect to its peer port"
             .to_owned();
     }
     if health.readiness.is_stalled() && health.readiness.has_quorum() && health.log.has_space() {
