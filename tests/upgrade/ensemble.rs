@@ -167,9 +167,18 @@ fn until_offered(ensemble: &Ensemble, id: u64) {
 #[ignore = "CI tier: needs a released binary"]
 fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_that_is_away() {
     let mut ensemble = ensemble(3);
-    ensemble.spawn(1).unwrap();
-    ensemble.spawn(2).unwrap();
+    // An ensemble that this release creates starts with extended writes.
+    for id in [1, 2] {
+        ensemble.launch(id).program = Some(released());
+        ensemble.spawn(id).unwrap();
+    }
     ensemble.wait_until_all_serve().unwrap();
+    for id in [1, 2] {
+        ensemble.stop(id).unwrap();
+        ensemble.launch(id).program = None;
+        ensemble.spawn(id).unwrap();
+        ensemble.wait_until_all_serve().unwrap();
+    }
     assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
     ensemble.spawn(3).unwrap();
     all_serve(&mut ensemble, &[]);

@@ -12,15 +12,32 @@ use serde_json::{Value, json};
 use quorate_tests::etcd::{Gateway, base64, ensemble, list, number, revision, started};
 
 #[test]
-fn the_api_opens_when_all_members_have_answered_and_says_so_until_then() {
+fn a_new_ensemble_opens_the_api_while_a_member_has_never_started() {
+    let mut ensemble = ensemble(3);
+    ensemble.spawn(1).unwrap();
+    ensemble.spawn(2).unwrap();
+    let one = Gateway::of(&ensemble, 1);
+    one.until_healthy();
+    assert_eq!(one.put("a", "1"), 2);
+}
+
+#[test]
+fn after_an_upgrade_the_api_opens_when_all_members_have_answered_and_says_so_until_then() {
     let mut ensemble = ensemble(3);
     ensemble.unset("etcdPort");
     ensemble.spawn(1).unwrap();
     ensemble.spawn(2).unwrap();
     ensemble.wait_until_all_serve().unwrap();
-    ensemble.stop(1).unwrap();
+    for id in [1, 2] {
+        // An earlier release has no record of a member that has never answered.
+        let records = ensemble.data_dir(id).join("member-versions.json");
+        until(|| records.metadata().map_err(|error| error.to_string()));
+        ensemble.stop(id).unwrap();
+        std::fs::remove_file(records).unwrap();
+    }
     ensemble.set("etcdPort", "2379");
     ensemble.spawn(1).unwrap();
+    ensemble.spawn(2).unwrap();
     let one = Gateway::of(&ensemble, 1);
     until(|| match http::get(one.address, "/health") {
         Ok(answer)
