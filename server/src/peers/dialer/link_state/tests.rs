@@ -46,7 +46,8 @@ impl Test {
 
 #[test]
 fn an_idle_a_slow_and_a_busy_receiver_keep_their_connections() {
-    let receivers: [fn(u64) -> (u64, u64, bool); 3] = [
+    type Receiver = fn(u64) -> (u64, u64, bool);
+    let receivers: [Receiver; 3] = [
         |_| (0, 0, false),
         |count| (count, 1 << 20, false),
         |_| (0, 1 << 20, true),

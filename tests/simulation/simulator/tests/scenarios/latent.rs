@@ -248,13 +248,13 @@ fn diagnose_outbound_only(has_lost_its_data: bool) {
         let mut inbound = ways_of(&ensemble, member);
         inbound.retain(|(_, to)| *to == node(member));
         let blamed = |ensemble: &Ensemble| {
-            let diagnosis = ensemble
-                .server(leader)
-                .unwrap()
+            let findings = ensemble
+                .server(leader)?
                 .services()
                 .consensus
-                .diagnosis();
-            Vec::from_iter(diagnosis.findings.into_iter().map(|it| it.culprit))
+                .diagnosis()
+                .findings;
+            Some(Vec::from_iter(findings.into_iter().map(|it| it.culprit)))
         };
         ensemble.kill(member);
         if has_lost_its_data {
@@ -264,10 +264,10 @@ fn diagnose_outbound_only(has_lost_its_data: bool) {
         assert!(overwrite(&mut session_at(&network, leader).await, 1).await);
         ensemble.start(member);
         sleep(seconds(15)).await;
-        assert_eq!(blamed(&ensemble), [Culprit::Link]);
+        assert_eq!(blamed(&ensemble), Some(vec![Culprit::Link]));
         network.unblock(|_| true);
         sleep(seconds(5)).await;
-        assert_eq!(blamed(&ensemble), []);
+        assert_eq!(blamed(&ensemble), Some(vec![]));
     });
 }
 
