@@ -250,7 +250,7 @@ impl Watcher<'_> {
     }
 
     /// Resolves when the voters whose hosts do not respond form a quorum. A host responds even if its server has exited or is
-    /// paused, and a server's lanes work even if its host accepts no new connections.
+    /// paused. If the first attempt fails, a request on the open lane is tried too, because a firewall may block only new connections.
     async fn quorum_is_out_of_reach(&self) {
         let (raft, peers) = (&self.health.raft, &self.health.peers);
         loop {
@@ -264,24 +264,28 @@ impl Watcher<'_> {
             let reach = |(voter, attempt): (u64, u32)| async move {
                 self.wait(self.step * STALL_CHECKS * attempt / CONNECT_ATTEMPTS)
                     .await;
-                peers.is_host_reachable(voter).await.then_some(voter)
+                // Progress reports are no proof: they keep arriving for a while if only the outbound direction is cut.
+                let responds = async {
+                    attempt == 1 && self.health.probe(voter, &self.health.own_vitals()).await
+                };
+                tokio::select! {
+                    biased;
+                    true = peers.is_host_reachable(voter) => Some(voter),
+                    true = responds => Some(voter),
+                    else => None,
+                }
             };
             let mut attempts: FuturesUnordered<_> = silent
                 .iter()
                 .flat_map(|voter| (0..CONNECT_ATTEMPTS).map(move |attempt| (*voter, attempt)))
                 .map(reach)
                 .collect();
-            let (begun, mut over) = (Instant::now(), pin!(self.wait(window)));
+            let mut over = pin!(self.wait(window));
             while raft.view().is_quorum(&silent) {
                 tokio::select! {
                     biased;
                     Some(reached) = attempts.next() => silent.retain(|voter| Some(*voter) != reached),
-                    () = &mut over => {
-                        silent.retain(|voter| !peers.has_progress_since(*voter, begun));
-                        if raft.view().is_quorum(&silent) {
-                            return;
-                        }
-                    }
+                    () = &mut over => return,
                 }
             }
         }

@@ -130,12 +130,6 @@ impl Peers {
         }
     }
 
-    /// Returns true if `server` has proved since that time that the link to it works in both directions.
-    pub(crate) fn has_progress_since(&self, server: u64, since: Instant) -> bool {
-        self.find(server)
-            .is_ok_and(|known| known.link.progress_at() >= Some(since))
-    }
-
     /// If no connection to `server` works and none can be opened, returns since when, and why.
     pub(crate) fn unreachable_since(&self, server: u64) -> Option<(Instant, PeerError)> {
         self.find(server).ok()?.link.unreachable_since()

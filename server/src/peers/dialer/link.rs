@@ -142,11 +142,6 @@ impl Link {
         self.lanes.work.notify_one();
     }
 
-    /// See [`LinkState::progress_at`].
-    pub(super) fn progress_at(&self) -> Option<Instant> {
-        self.lanes.state.lock().progress_at()
-    }
-
     /// Returns [`LinkState::unreachable_since`], and the last error.
     pub(super) fn unreachable_since(&self) -> Option<(Instant, PeerError)> {
         let slot = self.lanes.slot(LaneId::Control).lock();

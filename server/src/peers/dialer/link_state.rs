@@ -122,12 +122,6 @@ impl LinkState {
         self.lanes[id as usize].state
     }
 
-    /// Returns when the peer last proved that the control lane works in both directions.
-    pub(super) fn progress_at(&self) -> Option<Instant> {
-        let progress = self.lanes[LaneId::Control as usize].progress?;
-        (!progress.owes_response).then_some(progress.at)
-    }
-
     /// Returns since when the control lane has had no working connection, and every dial has failed.
     pub(super) fn unreachable_since(&self) -> Option<Instant> {
         Some(self.lanes[LaneId::Control as usize].failures?.0)

@@ -109,6 +109,25 @@ fn a_partitioned_minority_sends_its_clients_away_before_their_leases_end() {
 }
 
 #[test]
+fn a_follower_that_can_only_receive_reports_sends_its_clients_away_before_their_leases_end() {
+    // The cut falls into each phase of the reports and of the status exchange.
+    for phase in 0..8 {
+        with_servers(3, async |ensemble, leader| {
+            let (follower, network) = (leader % 3 + 1, &ensemble.network);
+            let mut client = session_at(network, follower).await;
+            sleep(seconds(3) + seconds(phase) / 8).await;
+            let others = ensemble.ids().into_iter().filter(|id| *id != follower);
+            let mut ways = Vec::from_iter(others.map(|id| (node(follower), node(id))));
+            // Heartbeats would renew its contact with the leader.
+            ways.push((node(leader), node(follower)));
+            network.block(&ways);
+            let stays = stays_connected(&mut client, LEASE_LEFT * 2 / 3).await;
+            assert!(!stays, "phase {phase}");
+        });
+    }
+}
+
+#[test]
 fn a_follower_whose_only_write_stream_is_swallowed_sends_its_clients_away() {
     with_servers(3, async |ensemble, leader| {
         let (follower, network) = (leader % 3 + 1, &ensemble.network);
