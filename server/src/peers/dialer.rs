@@ -1,6 +1,6 @@
 //! The dialling side: connects to other servers and sends requests.
 //!
-//! Each peer has one [`Link`], which owns the connections to it. Raft and the other users borrow its lanes.
+//! Each peer has one `Link`, which owns the connections to it. Raft and the other users borrow its lanes.
 
 mod connection;
 mod control_lane;
