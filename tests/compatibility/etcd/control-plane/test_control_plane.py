@@ -13,55 +13,21 @@ Requires root, iproute2, OpenSSL, Go and PyYAML.
 import http.client
 import json
 import os
-import secrets
 import shutil
-import ssl
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
+from control_plane import KUBERNETES, ControlPlane, run, spawn, stop, until
 
-from tests.support.product import QUORATE, ROOT, USER_ENVIRONMENT, run_isolated
+from tests.support.product import QUORATE, USER_ENVIRONMENT, run_isolated
 
 HERE = Path(__file__).resolve().parent
-KUBERNETES = Path(os.environ.get("KUBERNETES_BIN", ROOT / "target/kubernetes-server/bin"))
 OBJECTS = "/api/v1/namespaces/default/configmaps"
-CONTROLLER_LEASE = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager"
-TIMEOUT_S = 180
-
-
-def run(*words: object, env: dict[str, str] | None = None) -> str:
-    command = [str(word) for word in words]
-    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=TIMEOUT_S, env=env).stdout
-
-
-def spawn(log: Path, *words: object) -> subprocess.Popen[bytes]:
-    with log.open("ab") as output:
-        return subprocess.Popen([str(word) for word in words], stdout=output, stderr=output)
-
-
-def stop(process: subprocess.Popen[bytes]) -> None:
-    process.kill()
-    process.wait()
-
-
-def until(attempt: Callable[[], Any]) -> Any:
-    """Repeats an attempt until it returns something true."""
-    deadline, failure = time.monotonic() + TIMEOUT_S, None
-    while time.monotonic() < deadline:
-        try:
-            if result := attempt():
-                return result
-        except (OSError, http.client.HTTPException, subprocess.CalledProcessError) as error:
-            failure = getattr(error, "stderr", error)
-        time.sleep(0.2)
-    raise TimeoutError(f"still failing after {TIMEOUT_S} s: {failure}")
 
 
 class Node:
@@ -116,54 +82,20 @@ def initial_cluster(nodes: list[Node]) -> str:
     return "--initial-cluster=" + ",".join(f"{node.name}={node.peer_url}" for node in nodes)
 
 
-class ControlPlane:
-    """An API server, a controller manager, and a client that keeps creating objects."""
+class BusyControlPlane(ControlPlane):
+    """A control plane with a client that keeps creating objects."""
 
     def __init__(self, work: Path, nodes: list[Node]) -> None:
-        self.work, self.nodes, self.token = work, nodes, secrets.token_hex(16)
+        servers = ",".join(f"https://{node.ip}:2379" for node in nodes)
+        etcd_flags = f"""
+            --etcd-servers={servers} --etcd-cafile={work}/pki/etcd/ca.crt --etcd-compaction-interval=20s
+            --etcd-certfile={work}/pki/apiserver-etcd-client.crt --etcd-keyfile={work}/pki/apiserver-etcd-client.key"""
+        super().__init__(work, etcd_flags)
         self.acknowledged: dict[str, str] = {}
         self.longest_pause_s = 0.0
         self.is_writing = True
-        (work / "tokens").write_text(f"{self.token},tester,1,system:masters\n")
-        self.api_server = self.start_api_server()
-        config = {
-            "current-context": "test",
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-            "users": [{"name": "test", "user": {"token": self.token}}],
-            "clusters": [
-                {"name": "test", "cluster": {"server": "https://127.0.0.1:6443", "insecure-skip-tls-verify": True}}
-            ],
-        }
-        (work / "kubeconfig").write_text(yaml.safe_dump(config))
-        flags = f"--kubeconfig={work}/kubeconfig --secure-port=0 --controllers=namespace,garbagecollector"
-        self.controllers = spawn(work / "controllers.log", KUBERNETES / "kube-controller-manager", *flags.split())
-        self.holder = until(self.lease_holder)
         self.writer = threading.Thread(target=self.write, daemon=True)
         self.writer.start()
-
-    def start_api_server(self) -> subprocess.Popen[bytes]:
-        work, servers = self.work, ",".join(f"https://{node.ip}:2379" for node in self.nodes)
-        flags = f"""
-            --etcd-servers={servers} --etcd-cafile={work}/pki/etcd/ca.crt --etcd-compaction-interval=20s
-            --etcd-certfile={work}/pki/apiserver-etcd-client.crt --etcd-keyfile={work}/pki/apiserver-etcd-client.key
-            --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --cert-dir={work}
-            --token-auth-file={work}/tokens --service-cluster-ip-range=10.0.0.0/24 --service-account-issuer=test
-            --service-account-key-file={work}/pki/sa.pub --service-account-signing-key-file={work}/pki/sa.key"""
-        process = spawn(work / "apiserver.log", KUBERNETES / "kube-apiserver", *flags.split())
-        until(lambda: self.request("GET", "/readyz") and self.request("GET", "/api/v1/namespaces/default"))
-        return process
-
-    def request(self, method: str, path: str, body: object = None) -> bytes | None:
-        context = ssl.create_default_context(cafile=self.work / "apiserver.crt")
-        connection = http.client.HTTPSConnection("127.0.0.1", 6443, context=context, timeout=30)
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
-        connection.request(method, path, None if body is None else json.dumps(body), headers)
-        response = connection.getresponse()
-        return response.read() if response.status < 300 else None
-
-    def lease_holder(self) -> str | None:
-        lease = self.request("GET", CONTROLLER_LEASE)
-        return json.loads(lease)["spec"]["holderIdentity"] if lease else None
 
     def write(self) -> None:
         last = time.monotonic()
@@ -199,8 +131,6 @@ def scenario(work: Path, tools: Path) -> None:
         run("ip", *words.split())
     for certificate in ("etcd-ca", "apiserver-etcd-client"):
         kubeadm(work, "host", "10.9.0.254", "certs", certificate)
-    run("openssl", "genrsa", "-out", work / "pki/sa.key", 2048)
-    run("openssl", "rsa", "-in", work / "pki/sa.key", "-pubout", "-out", work / "pki/sa.pub")
     quorate = work / "etcd"
     quorate.symlink_to(QUORATE)
     *nodes, fourth = (Node(work, number) for number in range(1, 5))
@@ -215,7 +145,7 @@ def scenario(work: Path, tools: Path) -> None:
         node.start(tools / "etcd")
     for node in nodes:
         node.wait_until_ready()
-    plane = ControlPlane(work, nodes)
+    plane = BusyControlPlane(work, nodes)
     plane.check("etcd")
 
     for node in nodes:
