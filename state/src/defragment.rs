@@ -4,10 +4,13 @@
 //! A pass first packs small znodes into as few chunks as possible. It then copies every allocation, in the order of their
 //! addresses: the copies fill the gaps in other pages, while one page after another becomes empty.
 //!
+//! Before that, it merges the [patches](crate::patches) that views have left.
+//!
 //! A pass changes only where values are, so replicas need not agree on it. Commands may be applied between its steps.
 
 use std::collections::BinaryHeap;
 
+use crate::kv::Store;
 use crate::state::State;
 
 /// One step visits this many items, or copies this many bytes: less than a millisecond.
@@ -68,9 +71,40 @@ impl State {
         self.tree.nodes().slots.is_shared() || self.kv().is_some_and(|it| it.versions.is_shared())
     }
 
+    /// Returns true while a view of the whole state exists, as for a snapshot, or its patches have not been merged.
+    #[doc(hidden)]
+    pub fn pays_for_view(&self) -> bool {
+        self.tree.nodes().slots.is_shared() || self.tree.can_merge()
+    }
+
+    /// Returns true if a view that has been dropped has left patches.
+    #[doc(hidden)]
+    pub fn can_merge(&self) -> bool {
+        self.tree.can_merge()
+            || self.sessions.slots().can_merge()
+            || self.kv().is_some_and(Store::can_merge)
+    }
+
+    /// Merges some of those patches, which frees their memory.
+    #[doc(hidden)]
+    pub fn merge_patches(&mut self) -> Defragmented {
+        // The patches of a block take at most 16 KiB.
+        let blocks_max = STEP_BYTES >> 14;
+        let has_worked = self.tree.merge_patches(blocks_max)
+            || self.sessions.merge_patches(blocks_max)
+            || (self.kv.as_mut()).is_some_and(|store| store.merge_patches(blocks_max));
+        match has_worked {
+            true => Defragmented::Partly,
+            false => Defragmented::Completely,
+        }
+    }
+
     /// Does one short step of `pass`.
     #[doc(hidden)]
     pub fn defragment(&mut self, pass: &mut Defragmentation) -> Defragmented {
+        if self.merge_patches() == Defragmented::Partly {
+            return Defragmented::Partly;
+        }
         if self.is_shared() {
             return Defragmented::Blocked;
         }

@@ -27,6 +27,7 @@ pub mod kv;
 mod lists;
 mod pages;
 mod partial;
+mod patches;
 mod read;
 mod runs;
 mod sessions;

@@ -124,6 +124,10 @@ impl Sessions {
         self.by_id.len()
     }
 
+    pub(crate) fn merge_patches(&mut self, pages_max: usize) -> bool {
+        self.slots.merge_patches(pages_max)
+    }
+
     pub(crate) fn slots(&self) -> &Pages<Option<Session>> {
         &self.slots
     }

@@ -172,6 +172,13 @@ impl Store {
         self.versions.counters.compacted
     }
 
+    /// Returns true if `key` has changed at least `count` times since the compacted revision.
+    #[doc(hidden)]
+    pub fn has_versions(&self, key: &Bytes, count: usize) -> bool {
+        let key = Keys::one(key.clone());
+        self.versions.links(&key, self.compacted(), count) == count
+    }
+
     /// Whether a compaction has left work for a [`Request::Sweep`].
     pub fn needs_sweep(&self) -> bool {
         self.versions.needs_sweep()

@@ -49,7 +49,7 @@ pub(crate) struct KnownAcl {
 
 /// The lists, which is all a view needs.
 #[derive(Clone, Debug)]
-pub(crate) struct Acls(Pages<KnownAcl>);
+pub(crate) struct Acls(pub(super) Pages<KnownAcl>);
 
 /// How often each is used, and which number it has.
 #[derive(Debug)]

@@ -12,6 +12,24 @@ impl DataTree {
         self.heap.freed_bytes() + self.acl_uses.freed_bytes
     }
 
+    /// Returns true if [`Self::merge_patches`] has work to do.
+    pub(crate) fn can_merge(&self) -> bool {
+        let nodes = &self.nodes;
+        nodes.chunks.can_merge()
+            || nodes.slots.can_merge()
+            || nodes.child_lists.can_merge()
+            || nodes.acls.0.can_merge()
+    }
+
+    /// Merges the patches of up to `blocks_max` pages or chunks. Returns true if it did any work.
+    pub(crate) fn merge_patches(&mut self, blocks_max: usize) -> bool {
+        let nodes = &mut self.nodes;
+        nodes.chunks.merge_patches(blocks_max)
+            || nodes.slots.merge_patches(blocks_max)
+            || nodes.child_lists.merge_patches(blocks_max)
+            || nodes.acls.0.merge_patches(blocks_max)
+    }
+
     /// Replaces an ACL with a copy, and returns the original.
     pub(crate) fn reallocate_acl(&mut self, number: u32) -> Arc<[Acl]> {
         self.nodes.acls.reallocate(number)

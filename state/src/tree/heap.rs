@@ -11,14 +11,17 @@ use std::hint::black_box;
 use triomphe::Arc;
 
 use crate::pages::{Indexes, Pages};
+use crate::patches::Patches;
 
-/// Bytes per chunk. The first write to a chunk that a view holds copies it, in a few microseconds.
-/// With its reference count it is a power of two: an allocator would round anything more up by a quarter.
+/// Bytes per chunk. With its reference count it is a power of two: an allocator would round anything more up by a quarter.
 const CHUNK: usize = 32 * 1024 - size_of::<usize>();
 
 /// The source that a new chunk is copied from: to fill a buffer with zeros first would take as long
 /// again.
 static EMPTY: [u8; CHUNK] = [0; CHUNK];
+
+/// About what a patch takes beside its record: its entry, its reference count and the allocator's rounding.
+const PATCH_BYTES: usize = 48;
 
 /// Slots begin at multiples of this.
 const UNIT: usize = 8;
@@ -43,8 +46,37 @@ pub(crate) struct RecordId(u32);
 /// The bytes, which is all a view needs.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunks {
-    chunks: Vec<Arc<[u8]>>,
+    chunks: Vec<Chunk>,
     large: Pages<Option<Arc<Vec<u8>>>>,
+    may_have_patches: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Chunk {
+    bytes: Arc<[u8]>,
+    /// The records that were written while a view held `bytes`, by offset.
+    patches: Patches<Arc<[u8]>>,
+}
+
+impl Chunk {
+    fn of(bytes: &[u8]) -> Self {
+        Self {
+            bytes: Arc::from(bytes),
+            patches: Patches::NONE,
+        }
+    }
+
+    /// Applies the patches, after copying the bytes if they are shared.
+    #[inline]
+    fn merge(&mut self) -> &mut [u8] {
+        if !self.bytes.is_unique() {
+            self.bytes = Arc::from(&self.bytes[..]);
+        }
+        let bytes = Arc::get_mut(&mut self.bytes).expect("the bytes are not shared");
+        self.patches
+            .drain(|offset, record| bytes[offset..][..record.len()].copy_from_slice(&record));
+        bytes
+    }
 }
 
 /// Which slots are taken.
@@ -81,6 +113,7 @@ impl Chunks {
         Self {
             chunks: Vec::new(),
             large: Pages::new(),
+            may_have_patches: false,
         }
     }
 
@@ -88,7 +121,11 @@ impl Chunks {
     #[inline]
     pub(crate) fn get(&self, id: RecordId) -> &[u8] {
         match id.place() {
-            Place::Small { chunk, offset } => &self.chunks[chunk][offset..],
+            Place::Small { chunk, offset } => {
+                let chunk = &self.chunks[chunk];
+                let patch = chunk.patches.get(offset);
+                patch.map_or(&chunk.bytes[offset..], |record| record)
+            }
             Place::Large(index) => self
                 .large
                 .get(index)
@@ -99,7 +136,9 @@ impl Chunks {
 
     /// Empty for a vacant chunk, and `None` beyond the last one.
     pub(crate) fn chunk(&self, index: u32) -> Option<&[u8]> {
-        self.chunks.get(index as usize).map(|chunk| &chunk[..])
+        self.chunks
+            .get(index as usize)
+            .map(|chunk| &chunk.bytes[..])
     }
 
     /// Empty for an unused index, and `None` beyond the last one.
@@ -110,7 +149,7 @@ impl Chunks {
 
     /// Replaces a chunk with a copy, and returns the original.
     pub(crate) fn reallocate_chunk(&mut self, index: u32) -> Arc<[u8]> {
-        let chunk = &mut self.chunks[index as usize];
+        let chunk = &mut self.chunks[index as usize].bytes;
         let copy = Arc::from(&chunk[..]);
         std::mem::replace(chunk, copy)
     }
@@ -122,12 +161,36 @@ impl Chunks {
         Some(std::mem::replace(record, copy))
     }
 
+    /// Returns true if [`Self::merge_patches`] has work to do.
+    pub(crate) fn can_merge(&self) -> bool {
+        self.may_have_patches && !self.large.is_shared() || self.large.can_merge()
+    }
+
+    /// Like [`Pages::merge_patches`].
+    pub(crate) fn merge_patches(&mut self, blocks_max: usize) -> bool {
+        // A clone of the chunks is also one of `large`.
+        if !self.may_have_patches || self.large.is_shared() {
+            return self.large.merge_patches(blocks_max);
+        }
+        let mut patched = self.chunks.iter_mut().filter(|it| !it.patches.is_empty());
+        for chunk in patched.by_ref().take(blocks_max) {
+            chunk.merge();
+        }
+        self.may_have_patches = patched.next().is_some();
+        true
+    }
+
     fn write(&mut self, chunk: usize, offset: usize, head: &[u8], data: &[u8]) {
         let chunk = &mut self.chunks[chunk];
-        if Arc::get_mut(chunk).is_none() {
-            *chunk = Arc::from(&chunk[..]);
+        // The records of a chunk have about the same length.
+        let patched_bytes = || chunk.patches.len() * (head.len() + data.len() + PATCH_BYTES);
+        if !chunk.bytes.is_unique() && patched_bytes() < CHUNK / 2 {
+            let record = Arc::<[u8]>::from(&[head, data].concat()[..]);
+            *chunk.patches.entry(offset, || record.clone()) = record.clone();
+            self.may_have_patches = true;
+            return;
         }
-        let bytes = Arc::get_mut(chunk).expect("nobody else has the copy just made");
+        let bytes = chunk.merge();
         let (to_head, rest) = bytes[offset..].split_at_mut(head.len());
         to_head.copy_from_slice(head);
         rest[..data.len()].copy_from_slice(data);
@@ -164,7 +227,8 @@ impl Heap {
         if position? + 1 == self.roomy[size].len() {
             return None;
         }
-        let source = Arc::clone(&chunks.chunks[chunk]);
+        chunks.chunks[chunk].merge();
+        let source = Arc::clone(&chunks.chunks[chunk].bytes);
         let moved = self.store(chunks, &source[offset..][..SIZES[size]], &[]);
         self.free_slot(chunks, chunk, offset);
         Some((moved, SIZES[size]))
@@ -228,7 +292,10 @@ impl Heap {
         black_box(chunks.get(id).first().copied());
         if let Place::Small { chunk, .. } = id.place() {
             // A chunk's first byte is next to its reference count.
-            black_box((self.uses[chunk].size, chunks.chunks[chunk].first().copied()));
+            black_box((
+                self.uses[chunk].size,
+                chunks.chunks[chunk].bytes.first().copied(),
+            ));
         }
     }
 
@@ -248,13 +315,13 @@ impl Heap {
     fn new_chunk(&mut self, chunks: &mut Chunks, size: usize) -> usize {
         let index = self.vacant.pop().map_or_else(
             || {
-                chunks.chunks.push(no_bytes());
+                chunks.chunks.push(Chunk::of(&[]));
                 self.uses.push(Use::new(size));
                 self.uses.len() - 1
             },
             |chunk| chunk as usize,
         );
-        chunks.chunks[index] = Arc::from(&EMPTY[..]);
+        chunks.chunks[index] = Chunk::of(&EMPTY);
         self.uses[index] = Use::new(size);
         self.add_roomy(index);
         index
@@ -290,7 +357,7 @@ impl Heap {
         if is_empty {
             self.drop_roomy(chunk);
             self.uses[chunk].free = Vec::new();
-            chunks.chunks[chunk] = no_bytes();
+            chunks.chunks[chunk] = Chunk::of(&[]);
             self.vacant.push(narrow(chunk));
         }
     }
@@ -376,10 +443,6 @@ fn large_record(head: &[u8], data: &[u8]) -> Arc<Vec<u8>> {
     Arc::new(record)
 }
 
-fn no_bytes() -> Arc<[u8]> {
-    Arc::from(Vec::new())
-}
-
 fn narrow(index: usize) -> u32 {
     u32::try_from(index).expect("chunks and slots are counted in 32 bits")
 }
@@ -429,6 +492,9 @@ mod tests {
         Store(usize),
         Replace(usize, usize),
         Free(usize),
+        View,
+        DropView,
+        Merge,
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -444,6 +510,7 @@ mod tests {
             3 => len.clone().prop_map(Step::Store),
             1 => (0..100usize, len).prop_map(|(which, len)| Step::Replace(which, len)),
             2 => (0..100usize).prop_map(Step::Free),
+            1 => prop_oneof![Just(Step::View), Just(Step::DropView), Just(Step::Merge)],
         ]
     }
 
@@ -461,7 +528,7 @@ mod tests {
             let mut chunks = Chunks::new();
             let mut heap = Heap::new();
             let mut records: Vec<(RecordId, Vec<u8>)> = Vec::new();
-            let view = chunks.clone();
+            let mut views = std::collections::VecDeque::new();
             for (seed, step) in steps.into_iter().enumerate() {
                 match step {
                     Step::Store(len) => {
@@ -480,6 +547,9 @@ mod tests {
                         heap.free(&mut chunks, records.swap_remove(which).0);
                     }
                     Step::Replace(..) | Step::Free(_) => {}
+                    Step::View => views.push_back((chunks.clone(), records.clone())),
+                    Step::DropView => drop(views.pop_front()),
+                    Step::Merge => drop(chunks.merge_patches(1)),
                 }
                 for (id, record) in &records {
                     prop_assert!(chunks.get(*id).starts_with(record));
@@ -488,8 +558,12 @@ mod tests {
             for (id, _) in records {
                 heap.free(&mut chunks, id);
             }
-            prop_assert!(chunks.chunks.iter().all(|chunk| chunk.is_empty()));
-            prop_assert!(view.chunks.is_empty());
+            prop_assert!(chunks.chunks.iter().all(|chunk| chunk.bytes.is_empty()));
+            for (view, records) in views {
+                for (id, record) in records {
+                    prop_assert!(view.get(id).starts_with(&record));
+                }
+            }
         }
     }
 
@@ -505,11 +579,37 @@ mod tests {
         for (id, _) in &mut records {
             *id = heap.pack(&mut chunks, *id).map_or(*id, |(moved, _)| moved);
         }
-        let used = chunks.chunks.iter().filter(|chunk| !chunk.is_empty());
+        let used = chunks.chunks.iter().filter(|chunk| !chunk.bytes.is_empty());
         assert_eq!(used.count(), records.len().div_ceil(CHUNK / 2_048));
         for (id, seed) in records {
             assert!(chunks.get(id).starts_with(&pattern(seed, 2_000)));
         }
+    }
+
+    #[test]
+    fn overwrites_beside_a_view_take_at_most_twice_their_size_until_they_are_merged() {
+        let (mut chunks, mut heap) = (Chunks::new(), Heap::new());
+        let store = |seed| heap.store(&mut chunks, &pattern(seed, 1_000), &[]);
+        let ids: Vec<_> = (0..3_000).map(store).collect();
+        let view = chunks.clone();
+        let extra_bytes = |chunks: &Chunks| -> usize {
+            let both = chunks.chunks.iter().zip(&view.chunks);
+            both.map(|(now, then)| match Arc::ptr_eq(&now.bytes, &then.bytes) {
+                true => now.patches.len() * (1_000 + PATCH_BYTES),
+                false => CHUNK,
+            })
+            .sum()
+        };
+        for count in 1..=1_600 {
+            heap.replace(&mut chunks, ids[count * 1_009 % 3_000], &[7; 1_000], &[]);
+            assert!(extra_bytes(&chunks) <= 2 * count * 1_000, "{count}");
+        }
+        assert!(!chunks.merge_patches(usize::MAX));
+        drop(view);
+        while chunks.merge_patches(10) {}
+        assert!(chunks.chunks.iter().all(|chunk| chunk.patches.is_empty()));
+        let overwritten = ids.iter().filter(|id| chunks.get(**id)[..2] == [7, 7]);
+        assert_eq!(overwritten.count(), 1_600);
     }
 
     #[test]
