@@ -737,7 +737,8 @@ impl Call {
             };
             self.check_large_write(is_permitted).await?;
         }
-        let claimed = self.peer.client.claim_growth(&request);
+        let afforded = self.peer.client.until_snapshots_afford(&request).await;
+        let claimed = afforded.and_then(|()| self.peer.client.claim_growth(&request));
         claimed.map_err(|it| errors::low_memory(it, self.streams))?;
         let admitted = self.peer.client.admit_write(self.caller.clone(), request);
         admitted.await.map_err(|exceeded| limited(&exceeded))

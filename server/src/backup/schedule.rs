@@ -109,13 +109,18 @@ impl Schedule {
                     tracing::info!(path = %path.display(), %zxid, "scheduled backup completed");
                     let mut status = metrics.backups.lock();
                     (status.newest_ms, status.failure) = (Some(manifest.time_ms), None);
-                    schedule.interval
+                    schedule.pause_of(manifest.server)
                 }
                 Ok(Err(SaveError::Stopped)) => return,
                 Ok(Err(error)) => failed(error.to_string()),
                 Err(error) => failed(error.to_string()),
             };
         }
+    }
+
+    /// The interval, shortened by up to 3% depending on the server, so that servers that started together drift apart.
+    fn pause_of(&self, server: u64) -> Duration {
+        self.interval - self.interval / 256 * u32::from(server.to_le_bytes()[0] % 8)
     }
 
     /// When this server's newest backup was made.

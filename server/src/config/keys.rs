@@ -95,14 +95,14 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("preAllocSize", Of(value::segment_kib), "",
             "Size of a log segment in KiB; ZooKeeper's equivalent of `quorate.logSegmentBytes`."),
         key("snapCount", AtLeast(0, I32_MAX, 2, "the minimum number of entries between snapshots"), "1000000",
-            "Take a snapshot after this many log entries. The minimum is 2.")
+            "Take a snapshot after at most this many log entries. The minimum is 2.")
             .flag("Log and snapshots", "snapshot-entries", "N", "QUORATE_SNAPSHOT_ENTRIES"),
         key("quorate.snapshotLogBytes", Number(-BYTES_MAX, BYTES_MAX), "268435456",
-            "Take a snapshot after this many bytes of log. 0 disables this trigger.")
+            "Take a snapshot after about this many bytes of log. 0 disables this trigger.")
             .flag("Log and snapshots", "snapshot-log-bytes", "BYTES", "QUORATE_SNAPSHOT_LOG_BYTES"),
         key("snapSizeLimitInKb", Of(value::kib), "", "ZooKeeper's equivalent of `quorate.snapshotLogBytes`, in KiB."),
         key("quorate.snapshotIntervalMs", Number(-BYTES_MAX, BYTES_MAX), "86400000",
-            "Take a snapshot after this many milliseconds if anything was written. 0 disables this trigger."),
+            "Take a snapshot after at most this many milliseconds if anything was written. 0 disables this trigger."),
         key("autopurge.snapRetainCount", AtLeast(I32_MIN, I32_MAX, 3, "the minimum number of snapshots to keep"), "3",
             "Number of snapshots to keep, along with the log since the oldest of them. The minimum is 3.")
             .flag("Log and snapshots", "snapshots-kept", "N", "QUORATE_SNAPSHOTS_KEPT"),

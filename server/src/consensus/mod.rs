@@ -106,6 +106,8 @@ pub struct Consensus {
     pub(crate) snapshots: SnapshotStore,
     /// One snapshot is received at a time.
     snapshot_room: Arc<Semaphore>,
+    offers: Arc<crate::raft::offers::Offers>,
+    network: network::Network,
     compaction_failed: watch::Receiver<Option<String>>,
     backstop: Backstop,
     election_pause: Arc<ElectionPause>,
@@ -122,6 +124,21 @@ pub struct Consensus {
 impl Consensus {
     pub fn run(&self) -> ServerRun {
         self.author.run
+    }
+
+    /// Takes a snapshot and sends it to `server`, although that server has the log. Only a leader may call this.
+    pub(crate) async fn send_new_snapshot(&self, server: u64) -> std::io::Result<()> {
+        let needed = self.raft.applied_index();
+        self.membership.compaction.take_extra().await;
+        let (view, applied) = (self.raft.view(), self.raft.applied_index());
+        let newest = snapshot_io::newest_up_to(&self.snapshots, applied.unwrap_or(0)).await?;
+        match newest.filter(|it| it.meta.last_log_id.map(|last| last.index) >= needed) {
+            Some(snapshot) if view.leads() => self.network.send(server, &view.vote, snapshot).await,
+            Some(_) => Ok(()),
+            None => Err(std::io::Error::other(
+                "no new snapshot was written, which needs twice its size in free disk space",
+            )),
+        }
     }
 
     /// Builds a command of one of this server's connections, with the current time.

@@ -21,7 +21,7 @@ use crate::peers::{
     ExtraRequest, ExtraResponse, Forwarded, PeerRequest, PeerResponse, Service, ServiceError,
 };
 use crate::raft::forwarding::{self, OnRejection as _, Rejections};
-use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader};
+use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader, too_large};
 use crate::raft::leadership::Leadership;
 use crate::raft::read_index::ReadIndex;
 use crate::raft::timings::SNAPSHOT_PAUSE;
@@ -233,11 +233,10 @@ impl Service for Consensus {
             ));
         };
         self.backstop.check_snapshot(leader, last)?;
-        // Each attempt of the leader would leave another file.
-        if self.replica.awaits_snapshot() {
+        // Each attempt would cost the leader the whole file.
+        if self.replica.is_out_of_memory() && self.offers.was_too_large(last.index) {
             tokio::time::sleep(SNAPSHOT_PAUSE).await;
-            let reason = "an earlier snapshot does not fit into this server's memory limit";
-            return Err(ServiceError(reason.to_owned()));
+            return Err(too_large());
         }
         let ours = self.raft.view().vote;
         if ours > vote {
@@ -251,6 +250,9 @@ impl Service for Consensus {
         let receiver = self.snapshots.receive().map_err(failed)?;
         Ok(Ok(IncomingSnapshot {
             raft: self.raft.clone(),
+            log: Arc::clone(&self.log),
+            replica: Arc::clone(&self.replica),
+            offers: Arc::clone(&self.offers),
             leader: vote,
             last,
             receiver,

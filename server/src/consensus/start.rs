@@ -166,7 +166,7 @@ impl Consensus {
             Arc::clone(parts.log.log()),
         );
         let (forwarders, newest_term) = (network.forwarders.clone(), network.newest_term.clone());
-        let raft = start_library(applier, network, &resources).await;
+        let raft = start_library(applier, network.clone(), &resources).await;
         let raft = raft.map_err(ConsensusError::Library)?;
         let log = Arc::clone(parts.log.log());
         let last = log.state().last;
@@ -293,6 +293,8 @@ impl Consensus {
             log,
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),
+            offers: shared.offers,
+            network,
             compaction_failed,
             election_pause,
             tasks,

@@ -14,7 +14,6 @@ use crate::config::placement::Placement;
 
 /// A report this old has missed two exchanges, and no longer describes its server.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
-const MEMORY_LIFETIME: Duration = Duration::from_secs(5);
 /// At this limit, the newest target is raised instead of another being added.
 const TARGETS_MAX: usize = 64;
 
@@ -51,6 +50,14 @@ impl Received {
     fn is_current(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.at) < REPORT_LIFETIME
     }
+}
+
+/// What a peer last reported about its memory.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerMemory {
+    pub(crate) report: MemoryReport,
+    /// False if the peer has been silent since.
+    pub(crate) is_recent: bool,
 }
 
 /// An index that a peer has applied, and that this server therefore has to reach.
@@ -128,16 +135,20 @@ impl Board {
         report.filter(|it| it.is_current(now))
     }
 
-    /// Returns the peers' reports about their memory. A report outlasts a short pause of its server.
-    pub(crate) fn memory_reports(&self, now: Instant) -> BTreeMap<u64, MemoryReport> {
+    /// Returns the last report about its memory of each peer that has responded since this server started. An earlier release
+    /// reports nothing, and counts as unlimited.
+    pub(crate) fn memory_reports(&self, now: Instant) -> BTreeMap<u64, PeerMemory> {
         let inner = self.inner.lock();
-        let recent = inner
-            .reports
-            .iter()
-            .filter(|(_, it)| now < it.at + MEMORY_LIFETIME);
-        recent
-            .filter_map(|(server, it)| Some((*server, it.vitals.memory?)))
-            .collect()
+        let known = |report: Option<MemoryReport>, is_recent| PeerMemory {
+            report: report.unwrap_or_default(),
+            is_recent,
+        };
+        let responding = inner.probes.iter().filter(|it| it.1.round_trips.is_some());
+        let mut reports: BTreeMap<_, _> = responding.map(|it| (*it.0, known(None, true))).collect();
+        for (server, it) in &inner.reports {
+            reports.insert(*server, known(it.vitals.memory, it.is_current(now)));
+        }
+        reports
     }
 
     pub(crate) fn set_delivery(

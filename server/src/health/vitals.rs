@@ -105,6 +105,12 @@ pub(crate) struct MemoryReport {
     /// It is itself close to the point at which it would stop applying.
     pub(crate) is_short: bool,
     pub(crate) has_stopped: bool,
+    /// While it writes a snapshot: the bytes that may still change meanwhile. Release 0.4.0 lacks this field and the next.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) changes: Option<i64>,
+    /// While it has stopped: the size of the data in a snapshot with which it could resume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) loadable_max: Option<i64>,
 }
 
 /// The report of a server whose memory is not measured.
@@ -116,6 +122,8 @@ impl Default for MemoryReport {
             coordination_max: i64::MAX,
             is_short: false,
             has_stopped: false,
+            changes: None,
+            loadable_max: None,
         }
     }
 }

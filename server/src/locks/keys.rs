@@ -2,6 +2,8 @@
 //! `leader`, and Kubernetes Lease objects.
 
 use quorate_state::kv::{Keys, Pair, Store};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::identity::{self, Field};
 use super::layout::{Contender, DATA_BYTES_MAX};
@@ -141,6 +143,27 @@ fn lease_object(value: &[u8]) -> Option<(&str, u64)> {
         _ => None,
     });
     Some((str::from_utf8(holder).ok()?, transitions.unwrap_or(0)))
+}
+
+/// Returns true if `value` is a Kubernetes object with a `deletionTimestamp`. The API server stores such an update to begin a
+/// graceful deletion, and controllers to remove their finalizers. An encrypted object is not recognized.
+pub(crate) fn is_deleted_object(value: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Object {
+        metadata: Metadata,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Metadata {
+        deletion_timestamp: Option<IgnoredAny>,
+    }
+    let Some(envelope) = value.strip_prefix(b"k8s\0") else {
+        // Custom resources are stored as JSON.
+        let object = serde_json::from_slice::<Object>(value);
+        return object.is_ok_and(|it| it.metadata.deletion_timestamp.is_some());
+    };
+    let metadata = bytes_field(envelope, 2).and_then(|object| bytes_field(object, 1));
+    metadata.is_some_and(|it| bytes_field(it, 9).is_some())
 }
 
 fn lease_spec(value: &[u8]) -> Option<&[u8]> {

@@ -4,10 +4,11 @@
 //! critical section applies many entries, but not so many that readers notice, and these have the
 //! thread between two. A chunk that takes long is applied in a pause (`system::pause`), so that heartbeats continue.
 
+mod install;
+
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -20,8 +21,8 @@ use super::ADVICE;
 use super::compaction::Progress;
 #[expect(deprecated, reason = "a released name")]
 pub use super::compat::Zxids;
-use super::loading_limit::DoesNotFit;
 use super::log_store::streaming::{Refill, is_placeholder};
+use super::offers::Offers;
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::start::Resources;
@@ -30,19 +31,16 @@ use super::types::{
 };
 use super::zxids::{self, ZxidBase};
 use super::{ServerRun, snapshot_io};
-use crate::metrics::{Metrics, Sizes, process};
+use crate::metrics::{Metrics, Sizes};
 use crate::replica::outbox::Disconnect;
 use crate::replica::{CommittedEntry, Outcome, Replica};
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
-use crate::system::tasks;
 
 /// Entries applied under one lock, about half a millisecond of work.
 const CHUNK_ENTRIES: usize = 256;
 /// A chunk's commands are in memory together, decoded. A server that catches up has any number of large ones to apply.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// The first pause before a snapshot that did not fit is tried again. The clients' memory has been released by then.
-const INSTALL_RETRY: Duration = Duration::from_secs(5);
 
 /// Follows the entries that are applied, in log order.
 pub(crate) trait Observer: Send + Sync {
@@ -64,6 +62,7 @@ pub(crate) struct Shared {
     observer: Arc<dyn Observer>,
     pub(crate) proposals: Arc<Proposals>,
     pub(crate) progress: Arc<Progress>,
+    pub(crate) offers: Arc<Offers>,
     pub(crate) zxids: Arc<zxids::Zxids>,
 }
 
@@ -78,6 +77,15 @@ pub struct Applier {
     decoder: CommandDecoder,
     pub(super) last_applied: Option<LogId>,
     membership: StoredMembership,
+    skip: Option<Skip>,
+}
+
+/// The entries that an [offered](super::offers) snapshot has covered, until the library has delivered the last of them.
+#[derive(Clone, Copy, Debug)]
+struct Skip {
+    /// The last index that the library knows to be applied, at least.
+    from: u64,
+    last: LogId,
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {
@@ -95,7 +103,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let (mut chunk, mut refill) = (Chunk::default(), Refill::default());
         while let Some(next) = entries.next().await {
             let (mut entry, responder) = next?;
-            if is_placeholder(&entry) {
+            if is_placeholder(&entry) && !self.has_skipped(entry.log_id) {
                 let last = entry.log_id;
                 for index in self.last_applied.map_or(0, |it| it.index + 1)..last.index {
                     let earlier = refill.read(&self.log, index, last).await?;
@@ -109,10 +117,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> NewestSnapshot {
-        NewestSnapshot(
-            self.snapshots.clone(),
-            self.last_applied.map_or(0, |id| id.index),
-        )
+        let index = self.skip.map_or(self.applied_index(), |it| it.from);
+        NewestSnapshot(self.snapshots.clone(), index)
     }
 
     async fn install_snapshot(
@@ -120,37 +126,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        if let Some(last) = meta.last_log_id {
-            self.check_follows(last, 0..=u64::MAX)?;
-        }
-        let mut pause = INSTALL_RETRY;
-        while let Err(reason) = self.try_install(meta, snapshot.clone()).await? {
-            tracing::error!(
-                "cannot load the leader's snapshot ({reason}), so this server does not serve clients: raise the \
-                 memory limit; it resumes automatically"
-            );
-            self.replica.set_awaits_snapshot(true);
-            let retry = reason.until_worth_retrying(pause);
-            self.replica.unless_shutting_down(retry).await?;
-            pause = pause.saturating_mul(4);
-        }
-        self.replica.set_awaits_snapshot(false);
-        self.last_applied = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
-        Ok(())
+        self.install(meta, snapshot).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        snapshot_io::newest_up_to(&self.snapshots, u64::MAX).await
+        snapshot_io::newest_up_to(&self.snapshots, self.applied_index()).await
     }
-}
-
-/// Returns true if a process that has `used` bytes of its `limit`, with a state of `stored` bytes, can load a snapshot beside it.
-fn may_keep_old_state(limit: u64, used: u64, stored: u64, snapshot_bytes: u64) -> bool {
-    // Small keys and znodes take up to four times their size in a snapshot.
-    let needed = snapshot_bytes.saturating_mul(4).max(used);
-    // Freeing a small state gains too little for a pause of the whole load.
-    stored < limit / 20 || used.saturating_add(needed) <= limit / 5 * 4
 }
 
 /// An entry with its command decoded.
@@ -233,11 +214,14 @@ impl Applier {
     pub(crate) fn new(parts: &Resources<'_>, observer: Arc<dyn Observer>) -> Self {
         let index = parts.last_applied.map_or(0, |last| last.index);
         let base = |state: &State| ZxidBase::after(state, index);
+        let progress = Progress::new(&parts.compaction);
+        progress.on_stored(parts.replica.inspect(State::footprint).stored_bytes);
         Self {
             shared: Shared {
                 observer,
                 proposals: Arc::new(Proposals::new(Arc::clone(parts.proposal_budget))),
-                progress: Arc::new(Progress::new(&parts.compaction)),
+                progress: Arc::new(progress),
+                offers: Arc::default(),
                 zxids: Arc::new(zxids::Zxids::new(parts.replica.inspect(base))),
             },
             replica: Arc::clone(parts.replica),
@@ -248,6 +232,7 @@ impl Applier {
             decoder: CommandDecoder::default(),
             last_applied: parts.last_applied,
             membership: parts.membership.clone(),
+            skip: None,
         }
     }
 
@@ -258,6 +243,19 @@ impl Applier {
         entry: Entry,
         responder: Option<ApplyResponder<TypeConfig>>,
     ) -> io::Result<()> {
+        // Only between chunks are the state and `last_applied` consistent.
+        if chunk.entries.is_empty() && !self.has_skipped(entry.log_id) {
+            self.replica.await_measurement().await;
+            while self.replica.is_out_of_memory() && !self.has_skipped(entry.log_id) {
+                let replica = Arc::clone(&self.replica);
+                Box::pin(self.take_offers_until(replica.until_it_may_apply())).await?;
+            }
+        }
+        if self.skips(Some(entry.log_id))? {
+            self.log.note_applied(entry.log_id.index + 1);
+            responder.into_iter().for_each(|it| it.send(()));
+            return Ok(());
+        }
         let entry = Decoded::of(entry, &mut self.decoder)?;
         self.check_follows(entry.log_id, 1..=1)?;
         chunk.responders.extend(responder);
@@ -267,6 +265,33 @@ impl Applier {
             tokio::task::yield_now().await;
         }
         Ok(())
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.last_applied.map_or(0, |last| last.index)
+    }
+
+    /// Returns true while the state is ahead of the library, and equals a snapshot on this disk.
+    pub(super) fn is_ahead(&self) -> bool {
+        self.skip.is_some()
+    }
+
+    fn has_skipped(&self, entry: LogId) -> bool {
+        self.skip.is_some_and(|it| entry.index <= it.last.index)
+    }
+
+    /// Notes that the library has reached `entry`, and returns true if the state has it already.
+    fn skips(&mut self, entry: Option<LogId>) -> io::Result<bool> {
+        let (Some(entry), Some(Skip { last, .. })) = (entry, self.skip) else {
+            return Ok(false);
+        };
+        if entry.index == last.index && entry != last {
+            return Err(io::Error::other(format!(
+                "the committed entry {entry} contradicts the leader's snapshot up to {last}: {ADVICE}"
+            )));
+        }
+        self.skip.take_if(|_| entry.index >= last.index);
+        Ok(entry.index <= last.index)
     }
 
     /// A backstop: the state only moves forward, by a number of entries in `distance`, and never to an older term.
@@ -281,89 +306,6 @@ impl Applier {
                 "entry {next} would be applied after entry {last}: {ADVICE}"
             ))),
         }
-    }
-
-    /// Replaces the state with that of `snapshot`, or keeps it if that does not fit into memory.
-    async fn try_install(
-        &self,
-        meta: &SnapshotMeta,
-        snapshot: SnapshotData,
-    ) -> io::Result<Result<(), DoesNotFit>> {
-        let mut beside = None;
-        if self.has_room_for_both(snapshot.length()) {
-            let file = snapshot.clone();
-            match tasks::blocking(move || snapshot_io::read_within_limit(&file, true)).await?? {
-                Ok(state) => beside = Some(Ok(state)),
-                // The state is too small for freeing it to help.
-                Err(reason) if self.has_room_for_both(u64::MAX) => return Ok(Err(reason)),
-                // The file's length says little if its data compresses well.
-                Err(reason) => beside = Some(Err(reason)),
-            }
-        }
-        let loaded = match beside {
-            Some(Ok(state)) => Ok(state),
-            failed => {
-                self.shared.progress.until_none_is_written().await;
-                match (self.save_state().await, failed) {
-                    // Without a saved state, a second failure would abort the process.
-                    (None, Some(Err(reason))) => return Ok(Err(reason)),
-                    (saved, _) => Err((snapshot, saved)),
-                }
-            }
-        };
-        let last = meta.last_log_id.map(|id| id.index);
-        let (shared, membership) = (self.shared.clone(), meta.last_membership.clone());
-        let replace = move |replica: &Replica| {
-            // In this order, because `replace_with` disconnects the clients whose proposals are dropped.
-            shared.proposals.clear();
-            let mut result = Ok(());
-            replica.replace_with(|old| {
-                let state;
-                (state, result) = match loaded {
-                    Ok(state) => (state, Ok(())),
-                    Err((file, saved)) => snapshot_io::load_instead_of(old, &file, saved.as_ref()),
-                };
-                if result.is_ok() {
-                    let index = last.unwrap_or(0);
-                    shared.zxids.rebase(ZxidBase::after(&state, index));
-                    shared
-                        .observer
-                        .on_snapshot(&state, last, membership.membership());
-                }
-                state
-            });
-            result
-        };
-        self.replica.in_pause(replace).await
-    }
-
-    /// Returns a snapshot of the present state, which it writes if there is none. `None` if that fails.
-    async fn save_state(&self) -> Option<SnapshotData> {
-        let index = self.last_applied?.index;
-        let find = || {
-            let file = self.snapshots.newest_verified_up_to(index).ok()??;
-            (file.info().last?.index == index).then_some(file)
-        };
-        if find().is_none()
-            && let Err(error) =
-                snapshot_io::write(self.snapshot_source(), self.snapshots.clone()).await
-        {
-            tracing::warn!(%error, "cannot save this server's state before it loads the leader's snapshot");
-        }
-        find()
-    }
-
-    /// Returns false if the old state must be freed before a snapshot of this length is loaded.
-    fn has_room_for_both(&self, snapshot_bytes: u64) -> bool {
-        if tasks::is_simulated() {
-            return true;
-        }
-        let limit = process::resident_limit_bytes();
-        let Some((limit, used)) = limit.zip(limit.and_then(process::used_bytes)) else {
-            return true;
-        };
-        let stored = self.replica.inspect(State::footprint).stored_bytes;
-        may_keep_old_state(limit, used, stored, snapshot_bytes)
     }
 
     /// Returns true if the last applied membership has several voters.
@@ -426,10 +368,11 @@ impl Applier {
     }
 
     async fn apply_chunk(&mut self, chunk: &mut Chunk) -> io::Result<()> {
+        if chunk.entries.is_empty() {
+            return Ok(());
+        }
         // Small znodes and keys take several times the size of their commands.
-        self.replica
-            .until_memory_is_available(4 * chunk.bytes)
-            .await?;
+        self.replica.charge_applied(4 * chunk.bytes);
         self.replica.pause().over().await;
         if !self.replica.takes_long(&chunk.entries, chunk.bytes) {
             self.apply_here(chunk);
@@ -489,6 +432,8 @@ impl Applier {
         self.log
             .note_applied(self.last_applied.map_or(0, |last| last.index + 1));
         self.shared.progress.on_applied(count, chunk.bytes);
+        let stored = self.replica.inspect(State::footprint).stored_bytes;
+        self.shared.progress.on_stored(stored);
         chunk.bytes = 0;
     }
 }
@@ -514,16 +459,7 @@ impl RaftSnapshotBuilder<TypeConfig> for NewestSnapshot {
 
 #[cfg(test)]
 mod tests {
-    use super::{Chunk, may_keep_old_state};
-
-    #[test]
-    fn a_large_state_is_freed_before_a_snapshot_that_may_not_fit() {
-        assert!(!may_keep_old_state(512, 280, 250, 250));
-        assert!(!may_keep_old_state(512, 280, 250, 20), "leased keys");
-        assert!(!may_keep_old_state(512, 100, 70, 100), "small znodes");
-        assert!(may_keep_old_state(4_096, 280, 250, 250));
-        assert!(may_keep_old_state(512, 30, 1, 250), "a new server");
-    }
+    use super::Chunk;
 
     #[test]
     fn a_chunk_holds_few_large_commands() {

@@ -1,45 +1,44 @@
-//! Decides when to take a snapshot, and how much of the log can be deleted then.
+//! Takes snapshots when they are [due](Progress), and deletes the log that they replace.
 //!
-//! A snapshot is due after a number of entries or bytes of log, or after some time. The log is cut
-//! once the snapshot has been read back, and only up to the oldest snapshot that is kept: if the
+//! The log is cut once a routine snapshot has been read back, and only up to the oldest snapshot that is kept: if the
 //! newest one turns out to be damaged, an older one and the log still give the same state. With
 //! only one snapshot nothing is cut, so that a server that is one entry behind gets that entry and
 //! not a whole snapshot, which would cost its clients their connections.
 //!
-//! Writing a large state costs more than keeping a small log, so no snapshot is due before the log
-//! has grown by the size of the state. But while little is written a snapshot is in nobody's way, and
-//! the next start takes a third of the time with it: then a shorter log is enough.
+//! An extra snapshot deletes nothing, and is deleted itself with the next one of this run. It follows large deletes, which must not shorten
+//! the history from which they can be undone.
+
+mod progress;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::errors::Fatal;
 use quorate_state::State;
 use quorate_state::kv::Store;
-use tokio::sync::{Notify, watch};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub use self::progress::Progress;
 use super::applier::Applier;
 use super::background::Tasks;
 use super::disk_pressure;
 use super::handle::Raft;
 use super::snapshot_io::{self, WriteError};
 use super::start::Resources;
-use super::timings::{LULL, NO_SPACE_PAUSE};
-use super::types::TypeConfig;
+use super::timings::NO_SPACE_PAUSE;
+use super::types::{LogId, TypeConfig};
 use crate::metrics::Metrics;
 use crate::replica::Replica;
 use crate::replica::outbox::OutOfService;
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
-
-/// A start applies a shorter log in well under a second.
-const LONG_LOG_BYTES: u64 = 64 << 20;
-/// With less than this in [`LULL`], little is written.
-const LULL_BYTES: u64 = 1 << 20;
+use crate::system::tasks;
 
 /// When a snapshot is due, and how many to keep.
 #[derive(Clone, Copy, Debug)]
@@ -54,92 +53,6 @@ pub struct CompactionRules {
     pub at_stop: bool,
 }
 
-/// Counts what was applied since the last snapshot.
-#[derive(Debug)]
-pub struct Progress {
-    entries_max: u64,
-    bytes_max: u64,
-    entries: AtomicU64,
-    bytes: AtomicU64,
-    is_requested: AtomicBool,
-    due: Notify,
-    /// Has a receiver while a snapshot is being written.
-    writing: watch::Sender<()>,
-}
-
-impl Progress {
-    pub fn new(rules: &CompactionRules) -> Self {
-        Self {
-            entries_max: rules.entries_max,
-            bytes_max: rules.log_bytes_max,
-            entries: AtomicU64::new(0),
-            bytes: AtomicU64::new(0),
-            is_requested: AtomicBool::new(false),
-            due: Notify::new(),
-            writing: watch::Sender::new(()),
-        }
-    }
-
-    pub fn on_applied(&self, entries: u64, bytes: u64) {
-        let entries = self.entries.fetch_add(entries, Relaxed) + entries;
-        let bytes = self.bytes.fetch_add(bytes, Relaxed) + bytes;
-        if entries >= self.entries_max || bytes >= self.bytes_max {
-            self.due.notify_one();
-        }
-    }
-
-    /// Makes a snapshot due, however little was written.
-    pub(crate) fn request(&self) {
-        self.is_requested.store(true, Relaxed);
-        self.due.notify_one();
-    }
-
-    /// Resolves when no snapshot is being written. Such a snapshot keeps the memory of its state, even after that is replaced.
-    pub(super) async fn until_none_is_written(&self) {
-        self.writing.closed().await;
-    }
-
-    /// Whether to write a snapshot of a state of `state_bytes` now.
-    fn is_due(&self, state_bytes: u64) -> bool {
-        self.is_requested.load(Relaxed)
-            || self.entries.load(Relaxed) >= self.entries_max
-            || self.bytes.load(Relaxed) >= self.bytes_max.max(state_bytes)
-    }
-
-    /// Resolves only when a snapshot is due, so that the caller's timers are not restarted by every write. Cancel safe.
-    async fn until_due(&self, state_bytes: impl Fn() -> u64) {
-        loop {
-            self.due.notified().await;
-            if self.is_due(state_bytes()) {
-                return;
-            }
-        }
-    }
-
-    /// Resolves when little is written, and a start would be much shorter with a snapshot. Cancel safe.
-    async fn lull(&self, state_bytes: impl Fn() -> u64) {
-        loop {
-            let before = self.bytes.load(Relaxed);
-            tokio::time::sleep(LULL).await;
-            let bytes = self.bytes.load(Relaxed);
-            if bytes < before + LULL_BYTES && bytes >= LONG_LOG_BYTES.max(state_bytes() / 2) {
-                return;
-            }
-        }
-    }
-
-    /// Whether anything was applied since the last snapshot.
-    fn has_begun(&self) -> bool {
-        self.entries.load(Relaxed) > 0
-    }
-
-    fn restart(&self) {
-        self.is_requested.store(false, Relaxed);
-        self.entries.store(0, Relaxed);
-        self.bytes.store(0, Relaxed);
-    }
-}
-
 /// About the size of a snapshot of `state`.
 fn snapshot_bytes(state: &State) -> u64 {
     state.approximate_data_size() + state.kv().map_or(0, Store::bytes)
@@ -151,12 +64,19 @@ pub struct Compaction {
     pub(super) log: Arc<Log>,
     pub(super) replica: Arc<Replica>,
     service: watch::Receiver<Option<OutOfService>>,
-    progress: Arc<Progress>,
+    pub(super) progress: Arc<Progress>,
     pub(super) snapshots: SnapshotStore,
     rules: CompactionRules,
     pub(super) metrics: Arc<Metrics>,
+    /// Differs between servers, and between their runs.
+    seed: u64,
     /// Why the server has to stop, if it does.
     failed: watch::Sender<Option<String>>,
+}
+
+enum Kind {
+    Routine,
+    Extra,
 }
 
 /// Why no snapshot was taken.
@@ -191,6 +111,7 @@ impl Compaction {
             progress,
             snapshots: parts.snapshots.clone(),
             rules: parts.compaction,
+            seed: parts.run.first_connection() ^ parts.server,
             failed,
         };
         let pause = parts.replica.pause();
@@ -200,10 +121,10 @@ impl Compaction {
 
     /// Takes snapshots when they are due, until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let Some(kept) = self.kept_without_history() else {
+        let Some(kept) = self.rules.kept else {
             return self.take_snapshots(&stop).await;
         };
-        let relieve = self.relieve(kept);
+        let relieve = self.watch_disk(kept);
         let ended = stop.child_token();
         let take_snapshots = async {
             self.take_snapshots(&stop).await;
@@ -217,36 +138,58 @@ impl Compaction {
         self.rules.kept.filter(|_| self.snapshots.has_retention())
     }
 
+    /// Sets the thresholds for the next routine snapshot, and returns the time at which it is due.
+    ///
+    /// A member of an ensemble draws them between half and all of the configured values, as ZooKeeper does. Otherwise all
+    /// servers would spend memory and disk bandwidth on their snapshots at the same time.
+    fn schedule(&self, random: &mut SmallRng) -> Option<Instant> {
+        let percent = match self.raft.view().members().nodes().count() {
+            1 => 100,
+            _ => random.random_range(50..=100),
+        };
+        self.progress.set_percent(percent);
+        let interval_ms = u64::try_from(self.rules.interval?.as_millis()).ok()?;
+        Instant::now().checked_add(Duration::from_millis(self.progress.scaled(interval_ms)))
+    }
+
     async fn take_snapshots(&self, stop: &CancellationToken) {
         let state_bytes = || self.replica.inspect(snapshot_bytes);
         // Who has asked for no bound in bytes wants no snapshots by them.
         let minds_bytes = self.rules.log_bytes_max < u64::MAX;
+        let mut random = SmallRng::seed_from_u64(self.seed);
+        let (mut deadline, mut extra) = (self.schedule(&mut random), None);
         loop {
-            let overdue = tokio::select! {
-                () = self.progress.lull(state_bytes), if minds_bytes => true,
-                () = self.progress.until_due(state_bytes) => true,
-                () = after(self.rules.interval) => self.progress.has_begun(),
-                // Cutting the log may be all that it takes.
-                () = self.until_disk_full() => self.rules.kept.is_some() && self.progress.has_begun(),
-                () = stop.cancelled() => false,
-            };
-            // A snapshot of a wrong state would replace a right one.
-            let is_wrong = *self.service.borrow() == Some(OutOfService::Differs);
-            if stop.is_cancelled() {
-                if self.rules.at_stop
-                    && !is_wrong
-                    && let Err(error) = self.compact().await
-                {
-                    tracing::error!(%error, "cannot take a final snapshot: an earlier release may be unable to start \
-                         from this data");
+            let due = tokio::select! {
+                () = self.progress.lull(state_bytes), if minds_bytes => Some(Kind::Routine),
+                () = self.progress.until_due(state_bytes) => Some(Kind::Routine),
+                () = self.progress.until_extra_is_due() => Some(Kind::Extra),
+                () = until(deadline) => {
+                    deadline = self.schedule(&mut random);
+                    self.progress.has_begun().then_some(Kind::Routine)
                 }
-                return;
+                // Cutting the log may be all that it takes.
+                () = self.until_disk_full() => {
+                    (self.rules.kept.is_some() && self.progress.has_begun()).then_some(Kind::Routine)
+                }
+                () = stop.cancelled() => return self.take_final(&mut extra).await,
+            };
+            if stop.is_cancelled() {
+                return self.take_final(&mut extra).await;
             }
-            if is_wrong || !(overdue || self.progress.is_due(state_bytes())) {
-                continue;
-            }
-            self.progress.restart();
-            match self.compact().await {
+            let result = match due {
+                None => continue,
+                Some(Kind::Extra) => {
+                    let result = self.take_extra(&mut extra).await;
+                    self.progress.on_extra_ended();
+                    result
+                }
+                Some(Kind::Routine) => {
+                    self.progress.restart();
+                    deadline = self.schedule(&mut random);
+                    self.compact(&mut extra).await
+                }
+            };
+            match result {
                 Ok(()) => {}
                 Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
                     tracing::error!(%error, "cannot compact the log, which keeps growing");
@@ -260,7 +203,7 @@ impl Compaction {
                             () = stop.cancelled() => return,
                         }
                     }
-                    self.progress.on_applied(self.progress.entries_max, 0);
+                    self.progress.request();
                 }
                 Err(CompactError::Library(_) | CompactError::Stopping) => return,
                 Err(error) => {
@@ -271,17 +214,58 @@ impl Compaction {
         }
     }
 
-    /// Takes one snapshot and deletes older snapshots and entries that it replaces.
-    async fn compact(&self) -> Result<(), CompactError> {
+    async fn take_final(&self, extra: &mut Option<u64>) {
+        if self.rules.at_stop {
+            if let Err(error) = self.compact(extra).await {
+                tracing::error!(%error, "cannot take a final snapshot: an earlier release may be unable to start \
+                     from this data");
+            }
+        } else if self.progress.has_shrunk()
+            && !self.replica.is_out_of_memory()
+            && let Err(error) = self.take_extra(extra).await
+        {
+            tracing::warn!(%error, "cannot take a final snapshot: the next start needs the memory of the deleted data");
+        }
+    }
+
+    /// Takes an extra snapshot, unless the log may need its disk space: then it stays due. `extra` is the index of the previous one.
+    async fn take_extra(&self, extra: &mut Option<u64>) -> Result<(), CompactError> {
+        if self.free_bytes().await / 2 < self.replica.inspect(disk_pressure::snapshot_bytes_max) {
+            return Ok(());
+        }
+        let newest = self.snapshots.newest_verified().ok().flatten();
+        let newest = newest.and_then(|it| Some(it.info().last?.index));
+        match self.write(extra).await {
+            // Otherwise it has the name of an earlier snapshot, which may be a routine one.
+            Ok(Some(covered)) if Some(covered.index) > newest => *extra = Some(covered.index),
+            Ok(_) => {}
+            Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
+                tracing::warn!(%error, "a restart needs the memory of the deleted data until the next snapshot");
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Writes a snapshot, and deletes the `extra` one before it. Returns its last entry, or `None` if there is nothing to write.
+    async fn write(&self, extra: &mut Option<u64>) -> Result<Option<LogId>, CompactError> {
+        // A snapshot of a wrong state would replace a right one.
+        if *self.service.borrow() == Some(OutOfService::Differs) {
+            return Ok(None);
+        }
         let (source, writing) = self
             .raft
             .with_state_machine(|applier: &mut Applier| {
-                let source = applier.snapshot_source();
+                let source = (!applier.is_ahead()).then(|| applier.snapshot_source());
+                applier.shared.progress.forget_peak();
                 // Not earlier: the applier may be waiting for the end of this receiver.
                 let writing = applier.shared.progress.writing.subscribe();
                 Box::pin(async move { (source, writing) })
             })
             .await?;
+        let Some(source) = source else {
+            return Ok(None);
+        };
         let covered = source.last_applied;
         let started = Instant::now();
         snapshot_io::write(source, self.snapshots.clone())
@@ -291,20 +275,34 @@ impl Compaction {
             })?;
         drop(writing);
         self.metrics.snapshot_times.record_span(started.elapsed());
+        if let Some(index) = extra.take_if(|index| covered.is_some_and(|it| it.index > *index)) {
+            let store = self.snapshots.clone();
+            // If this fails, it is deleted in its turn like a routine snapshot.
+            tasks::blocking(move || store.remove_at(index)).await.ok();
+        }
+        Ok(covered)
+    }
 
+    /// Takes a routine snapshot and deletes older snapshots and entries that it replaces.
+    async fn compact(&self, extra: &mut Option<u64>) -> Result<(), CompactError> {
+        let written = self.write(extra).await?;
+        let Some(covered) = written else {
+            return Ok(());
+        };
+        // An extra snapshot of the same entry has now become a routine one.
+        *extra = None;
         // The Raft library only cuts what it knows to be in a snapshot.
         let mut known = self.raft.watch_snapshot_progress();
         self.raft.trigger().snapshot().await?;
         known
-            .wait_until_ge(&covered)
+            .wait_until_ge(&written)
             .await
             .map_err(|_| CompactError::Stopping)?;
         let Some(kept) = self.rules.kept else {
             return Ok(());
         };
         let store = self.snapshots.clone();
-        let purged =
-            crate::system::tasks::blocking(move || store.purge(kept.max(store.retained()?)));
+        let purged = tasks::blocking(move || store.purge(kept.max(store.retained()?)));
         let purged = purged.await;
         let oldest = match purged.map_err(|_| CompactError::Stopping)? {
             // The next one makes up for it.
@@ -312,7 +310,7 @@ impl Compaction {
             purged => purged?,
         };
         if let Some(oldest) = oldest
-            && covered.is_none_or(|covered| oldest.index < covered.index)
+            && oldest.index < covered.index
         {
             self.raft.trigger().purge_log(oldest.index).await?;
         }
@@ -320,10 +318,10 @@ impl Compaction {
     }
 }
 
-/// Resolves after `interval`, or never without one.
-async fn after(interval: Option<Duration>) {
-    match interval {
-        Some(interval) => tokio::time::sleep(interval).await,
+/// Resolves at `deadline`, or never without one.
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
@@ -333,24 +331,8 @@ mod tests {
     use quorate_protocol::Zxid;
     use quorate_state::kv::{self, Op, Put, Request, Secret};
     use quorate_state::{Action, Command, Origin, Rules, State};
-    use tokio::time::{sleep, timeout};
 
-    use super::{CompactionRules, LONG_LOG_BYTES, LULL, LULL_BYTES, Progress, snapshot_bytes};
-
-    #[tokio::test(start_paused = true)]
-    async fn writes_to_a_large_state_do_not_wake_the_task_before_a_snapshot_is_due() {
-        let progress = Progress::new(&CompactionRules {
-            entries_max: u64::MAX,
-            log_bytes_max: 10,
-            interval: None,
-            kept: None,
-            at_stop: false,
-        });
-        progress.on_applied(1, 99);
-        assert!(timeout(LULL, progress.until_due(|| 100)).await.is_err());
-        progress.on_applied(1, 1);
-        assert!(timeout(LULL, progress.until_due(|| 100)).await.is_ok());
-    }
+    use super::snapshot_bytes;
 
     #[test]
     fn the_key_space_counts_towards_the_size_of_a_snapshot() {
@@ -376,55 +358,5 @@ mod tests {
             state.apply(Zxid(zxid), command);
         }
         assert!(snapshot_bytes(&state) > 1 << 20);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_long_log_gets_its_snapshot_once_little_is_written() {
-        let progress = Progress::new(&CompactionRules {
-            entries_max: u64::MAX,
-            log_bytes_max: 1 << 40,
-            interval: None,
-            kept: None,
-            at_stop: false,
-        });
-        let comes = async |state_bytes| {
-            timeout(LULL * 10, progress.lull(|| state_bytes))
-                .await
-                .is_ok()
-        };
-        progress.on_applied(1, LONG_LOG_BYTES - 1);
-        assert!(!comes(0).await, "a short log");
-        progress.on_applied(1, 1);
-        assert!(comes(2 * LONG_LOG_BYTES).await);
-        assert!(!comes(3 * LONG_LOG_BYTES).await, "a far larger state");
-        let writes = async {
-            loop {
-                progress.on_applied(1, LULL_BYTES);
-                sleep(LULL / 2).await;
-            }
-        };
-        tokio::select! {
-            comes = comes(0) => assert!(!comes, "much is written"),
-            () = writes => {}
-        }
-    }
-
-    #[test]
-    fn a_snapshot_is_due_after_enough_entries_or_bytes() {
-        let progress = Progress::new(&CompactionRules {
-            entries_max: 10,
-            log_bytes_max: 1000,
-            interval: None,
-            kept: None,
-            at_stop: false,
-        });
-        progress.on_applied(9, 999);
-        assert!(!progress.is_due(0));
-        progress.on_applied(1, 0);
-        assert!(progress.is_due(0), "entries");
-        progress.restart();
-        progress.on_applied(1, 1000);
-        assert!(progress.is_due(0), "bytes");
-        assert!(!progress.is_due(1001), "the state is larger than the log");
     }
 }

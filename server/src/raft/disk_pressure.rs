@@ -1,7 +1,8 @@
-//! Shortens the history that `quorate.historyHours` keeps, before the disk is full.
+//! Keeps the log and the history within the disk.
 //!
-//! The log reports each segment that it allocates or removes. If less than the headroom is free then, the oldest history makes up the
-//! difference, so writes do not fail and the newest history stays.
+//! The log reports each segment that it allocates or removes. On a small disk, snapshots then become due sooner, so that the
+//! configured number of them fits with its log. If less than the headroom is free, the oldest of the history that
+//! `quorate.historyHours` keeps makes up the difference, so writes do not fail and the newest history stays.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,20 @@ fn missing_bytes(free: u64, headroom: u64, is_full: bool, last: Option<Deletion>
     }
 }
 
+/// Returns the log between two snapshots for which `kept` of them fit, with the log after each. `spare` is the space that is free
+/// or holds the log, less the headroom.
+///
+/// A snapshot is never due early unless it fits, and replaces more log than it takes itself, even at half of this threshold.
+fn log_bytes_max(spare: u64, free: u64, kept: usize, (snapshot, segment): (u64, u64)) -> u64 {
+    match free >= snapshot {
+        // The log is freed in whole segments.
+        true => (spare / kept.max(1) as u64)
+            .max(segment / 4)
+            .max(2 * snapshot),
+        false => u64::MAX,
+    }
+}
+
 /// About the size of a snapshot of `state`, at most.
 pub(crate) fn snapshot_bytes_max(state: &State) -> u64 {
     state.approximate_data_size()
@@ -62,15 +77,21 @@ pub(crate) fn headroom(log: &Log, replica: &Replica) -> u64 {
 
 impl Compaction {
     /// Runs until it is dropped. The newest `kept` snapshots and their log always stay.
-    pub(super) async fn relieve(&self, kept: usize) {
+    pub(super) async fn watch_disk(&self, kept: usize) {
         let mut measured = self.log.space_changes();
+        measured.mark_changed();
         let mut last = None;
         while measured.changed().await.is_ok() {
-            let log = Arc::clone(&self.log);
-            let free = tasks::blocking(move || log.free_bytes()).await;
-            let free = free.ok().flatten().unwrap_or(u64::MAX);
+            let free = self.free_bytes().await;
             let (headroom, is_full) = (headroom(&self.log, &self.replica), self.log.is_disk_full());
             let segment_bytes = self.log.segment_bytes();
+            let usable = free.saturating_add(self.log.bytes_on_disk());
+            let sizes = (self.replica.inspect(snapshot_bytes_max), segment_bytes);
+            let bytes_max = log_bytes_max(usable.saturating_sub(headroom), free, kept, sizes);
+            self.progress.set_disk_bytes_max(bytes_max);
+            if !self.snapshots.has_retention() {
+                continue;
+            }
             last.take_if(|last: &mut Deletion| {
                 !is_full && (free >= headroom || last.has_freed_space(free, segment_bytes))
             });
@@ -80,6 +101,13 @@ impl Compaction {
                 last = Some(Deletion { free, at });
             }
         }
+    }
+
+    /// The free space on the disk of the log or that of the snapshots, whichever has less; `u64::MAX` if it is unknown.
+    pub(super) async fn free_bytes(&self) -> u64 {
+        let log = Arc::clone(&self.log);
+        let free = tasks::blocking(move || log.free_bytes()).await;
+        free.ok().flatten().unwrap_or(u64::MAX)
     }
 
     /// Deletes about `missing_bytes` of the oldest history. Returns true if there was any.
@@ -123,6 +151,15 @@ impl Compaction {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_small_disk_gets_early_snapshots_only_if_they_fit_and_free_more_than_they_take() {
+        let threshold = |spare, free, snapshot| log_bytes_max(spare, free, 3, (snapshot, 64));
+        assert_eq!(threshold(120, 300, 1), 40);
+        assert_eq!(threshold(0, 100, 1), 16);
+        assert_eq!(threshold(120, 300, 100), 200);
+        assert_eq!(threshold(0, 99, 100), u64::MAX);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn history_is_deleted_again_only_if_the_disk_fills_further_or_stays_full() {

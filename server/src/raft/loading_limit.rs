@@ -7,36 +7,32 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use crate::metrics::process;
 use crate::replica::defragmentation::Defragmenter;
 use crate::replica::{CONTENDER_BYTES, Replica};
-use crate::system::memory::reserve_bytes;
-use crate::system::tasks;
+use crate::system::memory::{LIMIT_INTERVAL, Meter, reserve_bytes};
 
 pub(super) const ADVICE: &str = "raise the memory limit; the files are intact";
-/// Loading fails when one part in this many of the reserve is left.
-const FAILING_SHARE: u64 = 8;
-/// The same for the end of a replay on a server with peers. The rest of its startup needs memory too, and it then applies as
-/// much more as fits.
-const STOPPING_SHARE: u64 = 2;
 /// What a replay allocates between two checks, and the kernel's own memory for the process.
 const MARGIN_BYTES_MIN: u64 = 6 << 20;
 /// A snapshot's contents take up to four times their size.
 const CHECK_EVERY_BYTES: usize = 512 << 10;
 /// Only one thread releases free pages at a time, so a measurement beyond the limit is repeated after this pause.
 const REMEASURE_PAUSE: Duration = Duration::from_millis(250);
-/// How often a server that waits for a higher limit reads it.
-const LIMIT_INTERVAL: Duration = Duration::from_millis(2_500);
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the data does not fit into the memory limit of {} MiB", .0 >> 20)]
 pub(super) struct DoesNotFit(u64);
 
 impl DoesNotFit {
+    /// Returns true if the limit has been raised since.
+    pub(super) fn is_outdated(self) -> bool {
+        Meter::read().is_some_and(|it| it.cgroup().soft > self.0)
+    }
+
     /// Resolves when the limit has been raised, or after `pause`.
     pub(super) async fn until_worth_retrying(self, pause: Duration) {
         let raised = async {
-            while LoadingLimit::read().0.is_none_or(|limit| limit <= self.0) {
+            while !self.is_outdated() {
                 tokio::time::sleep(LIMIT_INTERVAL).await;
             }
         };
@@ -44,37 +40,52 @@ impl DoesNotFit {
     }
 }
 
-/// The limit that the kernel enforces by killing, if it is known.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LoadingLimit(Option<u64>);
+/// What a server does about data that does not fit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The server exits. So it goes nearly up to the limit at which the kernel would kill it, and ignores `memory.high`.
+    Exits,
+    /// The server stops applying. It needs half of its reserve to store entries and answer requests meanwhile.
+    Stops,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct LoadingLimit(Option<Meter>);
 
 impl LoadingLimit {
     pub(super) fn read() -> Self {
-        Self(
-            (!tasks::is_simulated())
-                .then(process::memory_limit_bytes)
-                .flatten(),
-        )
+        Self(Meter::read())
     }
 
     /// Returns the memory in use, and the limit.
-    fn measure(self) -> Option<(u64, u64)> {
-        let limit = self.0?;
-        Some((process::used_bytes(limit)?, limit))
+    fn measure(&self) -> Option<(u64, u64)> {
+        let meter = self.0.as_ref()?;
+        Some((meter.used_bytes()?, meter.cgroup().soft))
     }
 
-    /// Checks that one part in `share` of the reserve is free.
-    fn check(self, share: u64) -> Result<(), DoesNotFit> {
-        match self.measure() {
-            Some((used, limit)) if used > limit - margin_bytes(limit, share) => {
-                Err(DoesNotFit(limit))
-            }
+    /// The margin never exceeds half of the reserve, which a running server keeps free, so it prevents no restart within the
+    /// same limit.
+    fn check(&self, failure: Failure) -> Result<(), DoesNotFit> {
+        let Some(meter) = &self.0 else {
+            return Ok(());
+        };
+        let limit = match failure {
+            Failure::Exits => meter.cgroup().hard,
+            Failure::Stops => meter.cgroup().soft,
+        };
+        let half = reserve_bytes(limit) / 2;
+        let margin = match failure {
+            Failure::Exits => (half / 4).max(MARGIN_BYTES_MIN).min(half),
+            Failure::Stops => half,
+        };
+        match meter.used_bytes() {
+            Some(used) if used > limit - margin => Err(DoesNotFit(limit)),
             _ => Ok(()),
         }
     }
 
     /// Lets a replay record the lock history while the memory for that is free. [`Self::make_room`] drops the index after that.
-    pub(super) fn index_locks(self, replica: &Replica) {
+    pub(super) fn index_locks(&self, replica: &Replica) {
         let Some((used, limit)) = self.measure() else {
             return;
         };
@@ -94,18 +105,13 @@ impl LoadingLimit {
 
     /// Makes room for the next entries of a replay, as the server did when it first applied them.
     pub(super) async fn make_room(
-        self,
+        &self,
         replica: &Replica,
         defragmenter: &mut Defragmenter,
-        has_peers: bool,
+        failure: Failure,
     ) -> Result<(), DoesNotFit> {
         let Some((used, limit)) = self.measure() else {
             return Ok(());
-        };
-        let share = if has_peers {
-            STOPPING_SHARE
-        } else {
-            FAILING_SHARE
         };
         if used > indexing_bytes_max(limit) {
             replica.drop_lock_index();
@@ -114,20 +120,14 @@ impl LoadingLimit {
         defragmenter
             .run_if_due(replica, (used, limit), is_urgent)
             .await;
-        if self.check(share).is_ok() {
+        if self.check(failure).is_ok() {
             return Ok(());
         }
         defragmenter.rest().await;
         defragmenter.run_if_due(replica, (used, limit), true).await;
         tokio::time::sleep(REMEASURE_PAUSE).await;
-        self.check(share)
+        self.check(failure)
     }
-}
-
-/// It never exceeds half of the reserve, which a running server keeps free, so it prevents no restart within the same limit.
-fn margin_bytes(limit: u64, share: u64) -> u64 {
-    let reserve = reserve_bytes(limit);
-    (reserve / share).max(MARGIN_BYTES_MIN.min(reserve / 2))
 }
 
 /// The memory in use beyond which a running server drops its lock index.
@@ -139,22 +139,17 @@ fn indexing_bytes_max(limit: u64) -> u64 {
 pub(super) struct LimitedReader<R> {
     reader: R,
     limit: LoadingLimit,
-    share: u64,
+    on_failure: Failure,
     unchecked_bytes: usize,
     pub(super) failure: Option<DoesNotFit>,
 }
 
 impl<R> LimitedReader<R> {
-    /// A running server needs a larger margin, because it receives entries and requests meanwhile.
-    pub(super) fn new(reader: R, is_running: bool) -> Self {
+    pub(super) fn new(reader: R, on_failure: Failure) -> Self {
         Self {
             reader,
             limit: LoadingLimit::read(),
-            share: if is_running {
-                STOPPING_SHARE
-            } else {
-                FAILING_SHARE
-            },
+            on_failure,
             unchecked_bytes: 0,
             failure: None,
         }
@@ -164,9 +159,9 @@ impl<R> LimitedReader<R> {
 impl<R: Read> Read for LimitedReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unchecked_bytes >= CHECK_EVERY_BYTES {
-            let checked = self.limit.check(self.share).or_else(|_| {
+            let checked = self.limit.check(self.on_failure).or_else(|_| {
                 std::thread::sleep(REMEASURE_PAUSE);
-                self.limit.check(self.share)
+                self.limit.check(self.on_failure)
             });
             (self.unchecked_bytes, self.failure) = (0, checked.err());
         }

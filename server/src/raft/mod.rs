@@ -22,6 +22,7 @@ mod log_search;
 pub mod log_store;
 pub(crate) mod member_change;
 pub mod network;
+pub(crate) mod offers;
 pub mod proposals;
 pub(crate) mod quorum_contact;
 pub(crate) mod quorum_loss;

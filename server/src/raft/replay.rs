@@ -11,7 +11,7 @@ use quorate_state::internal::CommandDecoder;
 use tokio::task::JoinHandle;
 
 use super::applier::{Applier, Decoded};
-use super::loading_limit::{ADVICE, LoadingLimit};
+use super::loading_limit::{ADVICE, Failure, LoadingLimit};
 use super::log_store::to_entry;
 use crate::replica::defragmentation::Defragmenter;
 use crate::storage::log::{Log, Selection};
@@ -46,13 +46,16 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
         };
         next = last.index() + 1;
         reading = read_from(next);
-        let has_peers = applier.has_peers();
+        let failure = match applier.has_peers() {
+            true => Failure::Stops,
+            false => Failure::Exits,
+        };
         match limit
-            .make_room(&applier.replica, &mut defragmenter, has_peers)
+            .make_room(&applier.replica, &mut defragmenter, failure)
             .await
         {
             Ok(()) => {}
-            Err(reason) if has_peers => {
+            Err(reason) if failure == Failure::Stops => {
                 tracing::error!("cannot replay the whole log ({reason}); {ADVICE}");
                 applier.replica.set_out_of_memory(true);
                 break;

@@ -8,7 +8,7 @@ use std::io;
 
 use quorate_state::{State, StateView};
 
-use super::loading_limit::{self, DoesNotFit, LimitedReader};
+use super::loading_limit::{self, DoesNotFit, Failure, LimitedReader};
 use super::log_store::{to_entry_id, to_log_id};
 use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership};
 use crate::storage::StorageError;
@@ -34,27 +34,78 @@ pub fn load_newest(
     snapshots: &SnapshotStore,
     purged: Option<EntryId>,
 ) -> Result<Loaded, StorageError> {
+    let Some(file) = open_newest(snapshots, purged)? else {
+        return Ok(Loaded::empty());
+    };
+    Loaded::read(&file)?.map_err(|reason| too_large(&file, reason))
+}
+
+/// Like [`load_newest`], but a member of an ensemble passes over snapshots that do not fit into memory, as it does over damaged
+/// ones. It may have received the newest one without loading it, and its leader may have a smaller one by now.
+pub(crate) fn load_newest_that_fits(
+    snapshots: &SnapshotStore,
+    purged: Option<EntryId>,
+) -> Result<Loaded, StorageError> {
+    let Some(newest) = open_newest(snapshots, purged)? else {
+        return Ok(Loaded::empty());
+    };
+    let error = match Loaded::read(&newest)? {
+        Ok(loaded) => return Ok(loaded),
+        Err(reason) => too_large(&newest, reason),
+    };
+    let index = |file: &SnapshotFile| file.info().last.map(|last| last.index);
+    if decode_membership(&newest)?.nodes().count() < 2 || index(&newest) <= Some(0) {
+        return Err(error);
+    }
+    tracing::warn!(%error, "looking for an older snapshot that fits");
+    let continued = purged.map(|id| id.index)..index(&newest);
+    for older in snapshots.list()?.into_iter().flatten() {
+        crate::system::memory::release_free_pages();
+        if continued.contains(&index(&older))
+            && snapshots.verify(&older).is_ok()
+            && let Ok(loaded) = Loaded::read(&older)?
+        {
+            return Ok(loaded);
+        }
+    }
+    purged.map_or(Ok(Loaded::empty()), |_| Err(error))
+}
+
+/// Returns `None` if the log is complete without a snapshot.
+fn open_newest(
+    snapshots: &SnapshotStore,
+    purged: Option<EntryId>,
+) -> Result<Option<SnapshotFile>, StorageError> {
     let purged = purged.map(|id| id.index);
     let newest = snapshots.open_latest(|last| last.map(|id| id.index) >= purged)?;
-    let Some(file) = newest else {
-        if let Some(purged) = purged {
-            return Err(StorageError::Missing {
-                path: snapshots.folder().to_owned(),
-                what: format!("the log begins after entry {purged}, but no snapshot covers it"),
-            });
-        }
-        return Ok(Loaded {
+    match (newest, purged) {
+        (None, Some(purged)) => Err(StorageError::Missing {
+            path: snapshots.folder().to_owned(),
+            what: format!("the log begins after entry {purged}, but no snapshot covers it"),
+        }),
+        (newest, _) => Ok(newest),
+    }
+}
+
+impl Loaded {
+    fn empty() -> Self {
+        Self {
             state: State::new(),
             last_applied: None,
             membership: StoredMembership::default(),
-        });
-    };
-    tracing::info!(path = %file.path().display(), "loading a snapshot");
-    Ok(Loaded {
-        state: read_state(&file)?,
-        last_applied: file.info().last.map(to_log_id),
-        membership: decode_membership(&file)?,
-    })
+        }
+    }
+
+    fn read(file: &SnapshotFile) -> Result<Result<Self, DoesNotFit>, StorageError> {
+        tracing::info!(path = %file.path().display(), "loading a snapshot");
+        let state = read_within_limit(file, Failure::Exits)?;
+        let membership = decode_membership(file)?;
+        Ok(state.map(|state| Self {
+            state,
+            last_applied: file.info().last.map(to_log_id),
+            membership,
+        }))
+    }
 }
 
 /// Drops entries that the snapshot up to `applied` contradicts. A snapshot from the leader is given
@@ -124,18 +175,19 @@ pub(super) fn load_instead_of(
     );
     // A backup keeps its memory in any case.
     let kept = Some(std::mem::replace(old, State::new())).filter(State::is_shared);
-    let loaded = read_within_limit(file, true).and_then(|loaded| match (loaded, kept, saved) {
-        (Ok(state), ..) => Ok((state, Ok(()))),
-        (Err(reason), Some(kept), _) => Ok((kept, Err(reason))),
-        // Without a limit, because it has fitted before.
-        (Err(reason), None, Some(saved)) => {
-            crate::system::memory::release_free_pages();
-            State::load(&mut saved.read()?)
-                .map(|state| (state, Err(reason)))
-                .map_err(|error| damaged(saved, &error))
-        }
-        (Err(reason), None, None) => Err(too_large(file, reason)),
-    });
+    let loaded =
+        read_within_limit(file, Failure::Stops).and_then(|loaded| match (loaded, kept, saved) {
+            (Ok(state), ..) => Ok((state, Ok(()))),
+            (Err(reason), Some(kept), _) => Ok((kept, Err(reason))),
+            // Without a limit, because it has fitted before.
+            (Err(reason), None, Some(saved)) => {
+                crate::system::memory::release_free_pages();
+                State::load(&mut saved.read()?)
+                    .map(|state| (state, Err(reason)))
+                    .map_err(|error| damaged(saved, &error))
+            }
+            (Err(reason), None, None) => Err(too_large(file, reason)),
+        });
     loaded.unwrap_or_else(|error| {
         // Not through the log, whose writer is another thread.
         let reason = format!(
@@ -157,7 +209,7 @@ pub fn newest(snapshots: &SnapshotStore) -> Result<Option<Snapshot>, io::Error> 
 }
 
 /// The same up to an entry. It waits while no file can be opened: any error would stop the library.
-pub(super) async fn newest_up_to(
+pub(crate) async fn newest_up_to(
     snapshots: &SnapshotStore,
     index: u64,
 ) -> Result<Option<Snapshot>, io::Error> {
@@ -242,14 +294,14 @@ pub(super) fn describe(file: SnapshotFile) -> Result<Snapshot, io::Error> {
 }
 
 pub(crate) fn read_state(file: &SnapshotFile) -> Result<State, StorageError> {
-    read_within_limit(file, false)?.map_err(|reason| too_large(file, reason))
+    read_within_limit(file, Failure::Exits)?.map_err(|reason| too_large(file, reason))
 }
 
 pub(super) fn read_within_limit(
     file: &SnapshotFile,
-    is_running: bool,
+    on_failure: Failure,
 ) -> Result<Result<State, DoesNotFit>, StorageError> {
-    let mut reader = LimitedReader::new(file.read()?, is_running);
+    let mut reader = LimitedReader::new(file.read()?, on_failure);
     match (State::load(&mut reader), reader.failure) {
         (Ok(state), _) => Ok(Ok(state)),
         (Err(_), Some(reason)) => Ok(Err(reason)),

@@ -92,6 +92,17 @@ impl Defragmenter {
 }
 
 impl Replica {
+    /// Frees the memory that finished snapshots have left, in steps between which other tasks can use the state.
+    pub(crate) async fn merge_patches(&self) {
+        while self.inspect(State::can_merge) {
+            let state = self.state.try_write_for(LOCK_TIMEOUT);
+            match state.map(|mut state| state.merge_patches()) {
+                Some(_) => tokio::task::yield_now().await,
+                None => sleep(BLOCKED_PAUSE).await,
+            }
+        }
+    }
+
     fn defragment(&self, pass: &mut Defragmentation) -> Defragmented {
         let state = self.state.try_write_for(LOCK_TIMEOUT);
         state.map_or(Defragmented::Blocked, |mut state| state.defragment(pass))

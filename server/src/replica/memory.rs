@@ -85,24 +85,32 @@ impl Replica {
         self.applying.send_modify(|it| it.is_shutting_down = true);
     }
 
-    /// Resolves when entries may be applied that take about `bytes`. A server that catches up must not outrun the measurements.
-    ///
-    /// # Errors
-    ///
-    /// The server is shutting down.
-    pub(crate) async fn until_memory_is_available(&self, bytes: u64) -> io::Result<()> {
-        let (affordable, bytes) = (&self.affordable.applied_bytes, bytes.cast_signed());
-        if affordable.fetch_sub(bytes, Relaxed) < 0 {
+    /// Notes that entries are applied which take about `bytes`.
+    pub(crate) fn charge_applied(&self, bytes: u64) {
+        let affordable = &self.affordable.applied_bytes;
+        affordable.fetch_sub(bytes.cast_signed(), Relaxed);
+    }
+
+    /// Waits for a measurement if entries have used up the last one. A server that catches up must not outrun the measurements.
+    pub(crate) async fn await_measurement(&self) {
+        let affordable = &self.affordable.applied_bytes;
+        if affordable.load(Relaxed) < 0 {
             tokio::time::sleep(MEASUREMENT_WAIT).await;
             affordable.fetch_max(UNMEASURED_BYTES, Relaxed);
-            affordable.fetch_sub(bytes, Relaxed);
         }
-        if !self.is_out_of_memory() {
-            return Ok(());
-        }
+    }
+
+    /// Resolves when [`Replica::is_out_of_memory`] is false. Cancel safe.
+    pub(crate) async fn until_it_may_apply(&self) {
         let mut applying = self.applying.subscribe();
-        let available = applying.wait_for(|it| !it.is_out_of_memory);
-        self.unless_shutting_down(available).await
+        applying.wait_for(|it| !it.is_out_of_memory).await.ok();
+    }
+
+    /// Resolves when [`Replica::is_out_of_memory`] is true. Cancel safe.
+    pub(crate) async fn until_out_of_memory(&self) {
+        let mut applying = self.applying.subscribe();
+        let stopped = applying.wait_for(|it| it.is_out_of_memory || it.awaits_snapshot);
+        stopped.await.ok();
     }
 
     /// Waits for `event`. Cancel safe if that is.

@@ -25,7 +25,7 @@ use crate::traffic::Client;
 use crate::traffic::fairness::Load;
 
 /// How long a request may wait for a majority, as in etcd.
-const PATIENCE: Duration = Duration::from_secs(7);
+pub(super) const PATIENCE: Duration = Duration::from_secs(7);
 /// How often a server checks whether the store can be opened.
 const OPEN_LOOK: Duration = Duration::from_millis(200);
 /// Writes that are under way or wait for their turn: so many small ones, or fewer of 256 MiB together.

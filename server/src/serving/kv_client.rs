@@ -10,7 +10,7 @@ use quorate_protocol::Id;
 use quorate_state::kv::{Answer, Caller, Op, Request};
 
 use super::kv::KvError;
-use super::memory::{Allowance, LowMemory, MemoryClaim, growth};
+use super::memory::{Allowance, LowMemory, MemoryClaim, POLL_INTERVAL, growth};
 use super::node::Node;
 use crate::traffic::limits::{Demand, Reservation, Resource};
 use crate::traffic::namespaces::Target;
@@ -22,7 +22,6 @@ const DELAY_MAX_US: u64 = 1_000_000;
 const RELEASES_PER_SECOND: usize = 1_000;
 /// Roughly what a watch takes.
 const WATCH_BYTES: u64 = 512;
-const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SCHEME: &str = "etcd";
 
 /// One connection to the key-value store. It counts as a session from its first call until it is dropped.
@@ -128,7 +127,7 @@ impl KvClient {
     #[doc(hidden)]
     pub async fn until_buffers_fit(&self) {
         while !self.server.backstop.admits_buffers() && !self.server.connections.are_few() {
-            tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -139,15 +138,35 @@ impl KvClient {
     /// [`LowMemory`].
     pub fn claim_growth(&self, request: &Request) -> Result<(), LowMemory> {
         let bytes = growth::of_kv_request(request);
-        let purpose = |store: &_| growth::purpose_of_kv_request(request, bytes, store);
-        let purpose = || {
-            self.server
-                .inspect_kv(purpose)
-                .unwrap_or(growth::Purpose::Data)
-        };
+        let purpose = || self.purpose_of(request, bytes);
         self.server
             .backstop
             .claim_growth(bytes, &self.allowance, purpose)
+    }
+
+    /// Delays a bulk write while a snapshot is short of memory, for less than the time that clients allow a call. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// [`LowMemory`].
+    #[doc(hidden)]
+    pub async fn until_snapshots_afford(&self, request: &Request) -> Result<(), LowMemory> {
+        let (backstop, bytes) = (&self.server.backstop, growth::of_kv_request(request));
+        let mut waited = Duration::ZERO;
+        while !backstop.admits_change(bytes, &self.allowance, || self.purpose_of(request, bytes)) {
+            if waited >= super::kv::PATIENCE / 2 {
+                return Err(backstop.reject_change());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
+        }
+        Ok(())
+    }
+
+    fn purpose_of(&self, request: &Request, bytes: u64) -> growth::Purpose {
+        let purpose = |store: &_| growth::purpose_of_kv_request(request, bytes, store);
+        let purpose = self.server.inspect_kv(purpose);
+        purpose.unwrap_or(growth::Purpose::Data)
     }
 
     /// Estimates how much data fits into the memory of this server and of a quorum. `None` if that is not measured.

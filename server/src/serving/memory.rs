@@ -8,6 +8,7 @@ pub(crate) mod growth;
 mod monitor;
 mod pressure;
 mod quorum;
+mod stopped_peers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +19,15 @@ pub(crate) use self::backstop::{Allowance, Backstop};
 pub use self::backstop::{LowMemory, MemoryClaim};
 use super::node::Node;
 use crate::config::Settings;
-use crate::metrics::process;
 use crate::system::log_limit::LogLimit;
+use crate::system::memory::{LIMIT_INTERVAL, data_space_bytes, usable_memory_bytes};
 
 /// Why a server has stopped, for the log and the health checks.
 pub(crate) const OUT_OF_MEMORY: &str = "the data does not fit into this server's memory limit, so it has stopped applying the \
-    log and serving clients: give it as much memory as its peers have; it resumes automatically";
+    log and serving clients: give it as much memory as its peers have, or delete data through them; it resumes automatically";
 
+/// How often a request that waits for memory checks again.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// With no more connections than this, low memory refuses no connection or session: an operator needs one to delete data.
 pub(crate) const CONNECTIONS_ALWAYS_ADMITTED: usize = 64;
 /// The pool for the buffers of ZooKeeper connections needs no more than this.
@@ -33,7 +36,6 @@ const BUFFERS_BYTES: u64 = 64 << 20;
 const RESPONSES_BYTES: u64 = 32 << 20;
 /// The share of the memory for data, in percent, beyond which the server warns.
 const WARNING_PERCENT: u64 = 80;
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// Below this `ulimit -d`, the address space that the allocator maps and never uses can exceed the reserve.
 const DATA_LIMIT_MIB_MIN: u64 = 512;
@@ -72,7 +74,7 @@ pub(crate) struct MemoryShortage {
 impl MemoryBudget {
     /// Reads the memory limit from the operating system.
     pub(crate) fn of(config: &Settings) -> Self {
-        Self::within(process::usable_memory_bytes(), config)
+        Self::within(usable_memory_bytes(), config)
     }
 
     fn within(limit: u64, config: &Settings) -> Self {
@@ -149,7 +151,7 @@ pub(crate) async fn watch(server: Arc<Node>) {
              or add memory"
         );
     }
-    if process::data_space_bytes().is_some_and(|(_, limit)| limit >> 20 < DATA_LIMIT_MIB_MIN) {
+    if data_space_bytes().is_some_and(|(_, limit)| limit >> 20 < DATA_LIMIT_MIB_MIN) {
         tracing::warn!(
             "`ulimit -d` is so low that the server may abort when it is nearly full: raise it to at least \
              {DATA_LIMIT_MIB_MIN} MiB, or limit memory with a cgroup instead"
@@ -161,7 +163,7 @@ pub(crate) async fn watch(server: Arc<Node>) {
 async fn warn_of_shortage(server: &Node) {
     let warnings = LogLimit::new(1, WARNING_INTERVAL);
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        tokio::time::sleep(LIMIT_INTERVAL).await;
         if let Some(shortage) = server.memory_shortage()
             && warnings.next().is_some()
         {

@@ -4,6 +4,7 @@
 //! server others.
 
 pub mod build;
+pub(crate) mod cgroup;
 pub mod clock;
 pub mod log_limit;
 pub(crate) mod memory;

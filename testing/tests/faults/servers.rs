@@ -191,3 +191,29 @@ async fn a_leader_that_stands_still_is_replaced_and_follows_when_it_goes_on() {
     // And the end of all of them.
     drop(ensemble);
 }
+
+/// The limit applies to a whole process, so the test runs again in one of its own.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_heap_of_the_host_program_does_not_make_a_server_refuse_writes() {
+    const IS_LIMITED: &str = "QUORATE_TEST_IS_LIMITED";
+    if std::env::var_os(IS_LIMITED).is_none() {
+        let output = std::process::Command::new("sh")
+            .args(["-c", r#"ulimit -d 1048576 && exec "$0" "$1""#])
+            .arg(std::env::current_exe().expect("a path"))
+            .arg("the_heap_of_the_host_program")
+            .env(IS_LIMITED, "1")
+            .output()
+            .expect("a shell");
+        let text = String::from_utf8_lossy(&output.stdout);
+        return assert!(text.contains("1 passed"), "{output:?}");
+    }
+    let heap = std::hint::black_box(vec![1_u8; 700 << 20]);
+    let server = start().await;
+    let mut client = open(&server).await;
+    for number in 0..20 {
+        let path = format!("/{number}");
+        client.create(&path).await.expect("it is created");
+    }
+    drop(heap);
+}

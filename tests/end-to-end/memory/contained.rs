@@ -16,6 +16,7 @@ use quorate_tests::this_test::{assert_has, until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::probe::Probe;
+use super::snapshots::snapshots_of;
 use super::*;
 use crate::ensemble::scene::wait_for_line;
 
@@ -81,7 +82,7 @@ impl Contained {
         SocketAddr::new(self.ensemble.address(id).ip(), ADMIN_PORT)
     }
 
-    fn until_metric(&self, id: u64, name: &str, is_reached: impl Fn(usize) -> bool) {
+    pub(super) fn until_metric(&self, id: u64, name: &str, is_reached: impl Fn(usize) -> bool) {
         until(|| {
             let page = http::get(self.admin(id), "/metrics").unwrap().body;
             let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
@@ -127,11 +128,7 @@ impl Contained {
 
     /// Writes until the awake servers have purged the log that they have now.
     pub(super) fn outrun_log(&self) {
-        let snapshots = |id| {
-            let files = std::fs::read_dir(self.ensemble.data_dir(id)).unwrap();
-            let paths = files.flatten().map(|it| it.path());
-            paths.filter(|it| it.extension().is_some_and(|it| it == "snap"))
-        };
+        let snapshots = |id| snapshots_of(&self.ensemble, id).into_iter();
         let (ids, writes) = (self.ensemble.awake(), vec![delete("/missing", -1); 500]);
         let write_until = |is_done: &dyn Fn() -> bool| {
             until(|| -> std::io::Result<()> {

@@ -18,6 +18,7 @@ use super::contained::{
     Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, commit, hold_locks,
 };
 use super::probe::Probe;
+use super::snapshots::overwrite_during_snapshots;
 use super::*;
 
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
@@ -51,7 +52,17 @@ enum Act {
     /// A server misses so many writes that it replaces its state with the leader's snapshot.
     Lag,
     /// A server gets a lower limit while its peers are filled, so that it stops applying, and catches up afterwards.
-    Squeeze,
+    Squeeze(Remedy),
+    /// A client overwrites the znodes of nearly full servers while they write snapshots to slow disks.
+    Overwrite,
+    /// All servers get a lower limit, one at a time. They are filled when only one has a higher limit again.
+    Resize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Remedy {
+    RaiseLimit,
+    Delete,
 }
 
 /// Where `quorate undo` reads the history.
@@ -65,7 +76,7 @@ enum Route {
     Backup,
 }
 
-const ACTS: [Act; 17] = {
+const ACTS: [Act; 20] = {
     use Act::*;
     [
         Fill,
@@ -83,8 +94,11 @@ const ACTS: [Act; 17] = {
         Rejoin,
         Undo(Route::ArchiveByUrl),
         Thin,
-        Squeeze,
+        Squeeze(Remedy::RaiseLimit),
         Thin,
+        Overwrite,
+        Squeeze(Remedy::Delete),
+        Resize,
     ]
 };
 
@@ -233,11 +247,17 @@ impl Life {
     }
 
     fn thin(&mut self) {
+        self.delete(2..30);
+    }
+
+    /// Every team keeps a percentage of its entries in this range.
+    fn delete(&mut self, kept: Range<usize>) {
         let mut writer = self.writer();
         for index in 0..self.teams.len() {
             let entries = &mut self.teams[index].entries;
             entries.shuffle(&mut self.random);
-            let deleted = entries.split_off(entries.len() * self.random.random_range(2..30) / 100);
+            let deleted =
+                entries.split_off(entries.len() * self.random.random_range(kept.clone()) / 100);
             for numbers in deleted.chunks(128) {
                 assert!(self.write(&mut writer, &self.teams[index], numbers, false));
             }
@@ -363,7 +383,7 @@ impl Life {
         self.teams[index].entries.truncate(kept);
     }
 
-    fn squeeze(&mut self, id: u64) {
+    fn squeeze(&mut self, id: u64, remedy: Remedy) {
         // An older snapshot may hold more than the lower limit allows.
         self.scene.outrun_log();
         let cgroup = usize::try_from(id).unwrap() - 1;
@@ -378,9 +398,40 @@ impl Life {
             "stopped applying: {}",
             report.contains("memory limit")
         ));
+        if remedy == Remedy::Delete {
+            self.delete(0..1);
+            self.scene.ensemble.wait_until_all_serve().unwrap();
+        }
         self.squeezed = None;
         self.scene.ensemble.check_running().unwrap();
         self.scene.cgroups[cgroup].set_limit(LIMIT_BYTES);
+    }
+
+    /// Stops a server and starts it with another limit, after `meanwhile`.
+    fn resize(&mut self, id: u64, bytes: usize, meanwhile: impl FnOnce(&mut Self)) {
+        assert!(self.scene.ensemble.stop(id).unwrap().success());
+        meanwhile(self);
+        self.scene.cgroups[usize::try_from(id).unwrap() - 1].set_limit(bytes);
+        self.scene.ensemble.spawn(id).unwrap();
+        self.scene.ensemble.wait_until_all_serve().unwrap();
+    }
+
+    fn resize_all(&mut self) {
+        self.fill(usize::MAX);
+        self.delete(0..1);
+        for id in [1, 2, 3] {
+            self.resize(id, LIMIT_BYTES / 4 * 3, |_| {});
+        }
+        self.resize(1, 2 * LIMIT_BYTES, |_| {});
+        self.resize(2, LIMIT_BYTES, |life| {
+            life.squeezed = Some(3);
+            life.fill(usize::MAX);
+            life.squeezed = None;
+            life.scene.take_locks(3);
+        });
+        for id in [3, 1] {
+            self.resize(id, LIMIT_BYTES, |_| {});
+        }
     }
 
     fn play(&mut self, act: Act) {
@@ -404,7 +455,9 @@ impl Life {
                 self.scene.ensemble.lose_data(id).unwrap();
                 self.scene.restart(id);
             }
-            Act::Squeeze => self.squeeze(id),
+            Act::Squeeze(remedy) => self.squeeze(id, remedy),
+            Act::Overwrite => overwrite_during_snapshots(&self.scene, id),
+            Act::Resize => self.resize_all(),
             Act::Lag => {
                 self.scene.ensemble.freeze(id).unwrap();
                 self.thin();
@@ -418,8 +471,10 @@ impl Life {
     fn play_and_check(&mut self, act: Act) {
         say(&format!("{act:?} with {} MiB", self.stored_bytes() / MIB));
         // A new team needs room for its own directory.
-        if matches!(act, Act::Fill | Act::Flood | Act::Squeeze)
-            && self.stored_bytes() >= GUIDE_BYTES
+        if matches!(
+            act,
+            Act::Fill | Act::Flood | Act::Squeeze(_) | Act::Overwrite | Act::Resize
+        ) && self.stored_bytes() >= GUIDE_BYTES
         {
             self.thin();
         }

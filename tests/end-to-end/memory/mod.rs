@@ -2,11 +2,14 @@
 
 mod backstop;
 mod catch_up;
+mod cgroup_v2;
 mod charges;
 mod contained;
 mod life;
 mod operations;
 mod probe;
+mod recovery;
+mod snapshots;
 
 use std::ops::Range;
 

@@ -23,5 +23,5 @@ def test_seeded(run):
 
 def test_privileged(run, binary):
     """The tests that are marked "CI tier", except the upgrade tests."""
-    run(f"{NEXTEST} --test end_to_end -- --ignored --skip upgrade:: --skip memory::life::")
+    run(f"{NEXTEST} --test end_to_end -- --ignored --skip upgrade:: --skip memory::life:: --skip memory::cgroup_v2::")
     selected_tests(run, "--tests -- --ignored ci_tier::")

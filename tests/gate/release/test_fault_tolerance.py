@@ -4,7 +4,7 @@ import os
 
 import methods
 import pytest
-from builds import NEXTEST, proofs
+from builds import CARGO_TEST, NEXTEST, TARGET, proofs
 from commands import CommandFailed
 
 SEED = int(os.environ.get("QUORATE_SEED") or 1)
@@ -78,3 +78,10 @@ def test_latent_faults(run, binary):
 @pytest.mark.alone
 def test_memory_life(run, binary):
     methods.replay(run, "memory-life", SEED)
+
+
+@pytest.mark.optimized
+@pytest.mark.alone
+def test_cgroup_v2(run, binary):
+    runner = f"target.'cfg(unix)'.runner='{TARGET.parent}/tests/support/on-cgroup-v2'"
+    run(f"{CARGO_TEST} --test end_to_end --config", runner, "--", "--ignored", "--nocapture", "memory::cgroup_v2::")

@@ -61,6 +61,19 @@ impl Cgroup {
         written.expect("this test needs the memory controller in its cgroup");
     }
 
+    /// Sets `memory.high`, which only version 2 has.
+    pub fn set_high(&self, bytes: usize) {
+        let written = fs::write(self.directory.join("memory.high"), bytes.to_string());
+        written.expect("this test needs cgroup v2");
+    }
+
+    /// Returns a field of `memory.stat`.
+    pub fn charged_bytes(&self, field: &str) -> usize {
+        let stat = fs::read_to_string(self.directory.join("memory.stat")).unwrap_or_default();
+        let value = |line: &str| line.strip_prefix(field)?.strip_prefix(' ')?.parse().ok();
+        stat.lines().find_map(value).expect(field)
+    }
+
     /// A command that joins this cgroup, and then executes its further arguments.
     pub fn wrapper(&self) -> Vec<String> {
         let script = format!(

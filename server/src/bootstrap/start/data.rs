@@ -50,7 +50,7 @@ impl Data {
             }),
             |purged| {
                 let started = Instant::now();
-                let loaded = snapshot_io::load_newest(&snapshots, purged);
+                let loaded = snapshot_io::load_newest_that_fits(&snapshots, purged);
                 snapshot_took = started.elapsed();
                 loaded
             },
@@ -176,7 +176,7 @@ impl Data {
 pub(super) fn log_options(config: &Settings) -> LogOptions {
     let default = LogOptions::default();
     // Startup fills the cache before it loads the snapshot, and before any memory is measured.
-    let share = crate::metrics::process::usable_memory_bytes() / 128;
+    let share = crate::system::memory::usable_memory_bytes() / 128;
     LogOptions {
         segment_bytes: config.log_segment_bytes,
         cache_bytes_max: default

@@ -24,7 +24,7 @@ use crate::traffic::{Client, LimitExceeded, targets};
 
 const DELAY_MAX_US: u64 = 1_000_000;
 /// A ping can be behind two delays, and clients reconnect when it has taken a third of the session timeout.
-const DELAYS_PER_TIMEOUT: u64 = 8;
+pub(super) const DELAYS_PER_TIMEOUT: u64 = 8;
 /// Releases of locks bypass the limits: each second this many, and several more for each ephemeral znode of the session.
 const RELEASES_PER_SECOND: usize = 100;
 const RELEASE_ATTEMPTS: usize = 2;

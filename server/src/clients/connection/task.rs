@@ -8,6 +8,7 @@
 
 mod input;
 mod large_writes;
+mod memory;
 mod proposals;
 mod requests;
 
@@ -65,6 +66,8 @@ pub(in crate::clients) struct Connection {
     /// Whether that request is long.
     is_long: bool,
     allowance: Allowance,
+    /// Until when its writes may wait for a snapshot that is short of memory.
+    memory_deadline: Option<Instant>,
     output: BytesMut,
     /// The bytes that were sent from `output`, and still take memory in it.
     sent_bytes: usize,
@@ -109,6 +112,7 @@ impl Connection {
             buffer_bytes: input.capacity(),
             is_long: false,
             allowance: Allowance::default(),
+            memory_deadline: None,
             shared,
             outbox,
             input,

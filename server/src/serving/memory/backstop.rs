@@ -12,10 +12,8 @@ use parking_lot::Mutex;
 use super::growth::{OPERATION_BYTES, Purpose};
 use super::pressure::{Headroom, signed};
 
-/// Smaller operations are never refused.
+/// Smaller operations are never refused. A connection may also restore this much of watches, where a refusal costs the connection.
 const SMALL_OPERATION_BYTES: u64 = 256 << 10;
-/// A connection may restore this much of watches after a reconnect, where a refusal costs the connection.
-const FIRST_RESTORED_WATCHES_BYTES: u64 = 256 << 10;
 /// What an idle session takes, with the buffers that no pool counts.
 const SESSION_BYTES: u64 = 8 << 10;
 /// Several times what an HTTP connection takes, because its buffers may still grow after the next measurement.
@@ -40,6 +38,8 @@ pub enum MemoryClaim {
     Operation(u64),
     /// Holding this many more bytes for a request that is still arriving, and what all of its port's clients hold.
     Request(u64, u64),
+    /// Keeping the old values of a write for a snapshot or backup in progress.
+    Snapshot,
 }
 
 /// The server is too close to its memory limit for a request. The request had no effect.
@@ -51,6 +51,8 @@ pub enum MemoryClaim {
         close clients, or add memory",
     MemoryClaim::Request(..) => "this server is close to its memory limit, and rejects large \
         requests: send smaller ones, close clients, or add memory",
+    MemoryClaim::Snapshot => "a server is close to its memory limit while it writes a snapshot or backup, so bulk writes are \
+        rejected until that ends: retry, or add memory",
     MemoryClaim::Operation(_) => "this server is close to its memory limit, and rejects large responses and deletes: use smaller \
         ranges, compact etcd's history, or add memory",
 })]
@@ -83,8 +85,8 @@ impl Allowance {
 pub(crate) struct Backstop {
     data: AtomicI64,
     clients: AtomicI64,
-    watches: AtomicI64,
     coordination: AtomicI64,
+    changes: AtomicI64,
     rationed: AtomicI64,
     operations: AtomicI64,
     connections: AtomicI64,
@@ -99,8 +101,8 @@ impl Default for Backstop {
         Self {
             data: i64::MAX.into(),
             clients: i64::MAX.into(),
-            watches: i64::MAX.into(),
             coordination: i64::MAX.into(),
+            changes: i64::MAX.into(),
             rationed: 0.into(),
             operations: i64::MAX.into(),
             connections: i64::MAX.into(),
@@ -122,8 +124,9 @@ impl Backstop {
             MemoryClaim::Request(bytes, held) => {
                 let kept = signed(held / KEPT_SHARE).max(self.kept_for_locks());
                 // It passes through a buffer of its connection, which nothing else counts.
-                take_above(&self.clients, 2 * bytes, kept)
+                self.take_for_client(2 * bytes, kept)
             }
+            MemoryClaim::Snapshot => !self.limits_changes(),
         };
         self.count(fits).then_some(()).ok_or(LowMemory(claim))
     }
@@ -147,10 +150,46 @@ impl Backstop {
                 Purpose::Renewal | Purpose::Coordination => {
                     self.take_share(&self.coordination, bytes, allowance)
                 }
-                Purpose::Exempt => true,
+                Purpose::Exempt | Purpose::Overwrite => true,
             };
         let shortage = LowMemory(MemoryClaim::Data(bytes));
         self.count(fits).then_some(()).ok_or(shortage)
+    }
+
+    /// Returns false if a write of `bytes` has to wait, because a snapshot here or on a peer cannot afford its old values.
+    pub(crate) fn admits_change(
+        &self,
+        bytes: u64,
+        allowance: &Allowance,
+        purpose: impl FnOnce() -> Purpose,
+    ) -> bool {
+        bytes == 0
+            || !self.has_snapshot()
+            || take_above(&self.changes, bytes, self.rationed.load(Relaxed))
+            || !matches!(purpose(), Purpose::Overwrite | Purpose::Data)
+            || self.take_share(&self.changes, bytes, allowance)
+    }
+
+    /// Returns true while this server or a voter writes a snapshot or a backup.
+    pub(crate) fn has_snapshot(&self) -> bool {
+        self.changes.load(Relaxed) < i64::MAX
+    }
+
+    /// Returns true if bulk writes have to wait for a snapshot.
+    pub(crate) fn limits_changes(&self) -> bool {
+        self.changes.load(Relaxed) < self.rationed.load(Relaxed)
+    }
+
+    /// Counts a write that [`Self::admits_change`] has not admitted in time.
+    pub(crate) fn reject_change(&self) -> LowMemory {
+        self.count(false);
+        LowMemory(MemoryClaim::Snapshot)
+    }
+
+    /// Takes `bytes` that are released soon or measured next, if they leave `kept` of the memory for clients.
+    fn take_for_client(&self, bytes: u64, kept: i64) -> bool {
+        self.clients.load(Relaxed).saturating_sub_unsigned(bytes) >= kept
+            && take_above(&self.operations, bytes, kept)
     }
 
     /// Claims `bytes` for a watch or a stream. `held` returns the size of the connection's watches, and is called only near the limit.
@@ -168,7 +207,7 @@ impl Backstop {
             let before = allowance.0.lock().watch_bytes;
             // Watches that have fired or were removed since.
             allowance.credit(before.saturating_sub(held));
-            self.take_share(&self.watches, bytes, allowance)
+            self.take_share(&self.clients, bytes, allowance)
         };
         allowance.0.lock().watch_bytes = held + if fits { bytes } else { 0 };
         let shortage = LowMemory(MemoryClaim::Client);
@@ -204,13 +243,13 @@ impl Backstop {
 
     /// Returns true if a new ZooKeeper session may open.
     pub(crate) fn admits_session(&self) -> bool {
-        self.count(take(&self.clients, SESSION_BYTES))
+        self.count(self.take_for_client(SESSION_BYTES, 0))
     }
 
     /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`.
     pub(crate) fn admits_restored_watches(&self, held: u64, more: u64) -> bool {
-        let is_small = held + more <= FIRST_RESTORED_WATCHES_BYTES;
-        let fits = take_above(&self.watches, more, self.rationed.load(Relaxed));
+        let is_small = held + more <= SMALL_OPERATION_BYTES;
+        let fits = take_above(&self.clients, more, self.rationed.load(Relaxed));
         self.count(fits || is_small && take(&self.operations, more))
     }
 
@@ -234,7 +273,7 @@ impl Backstop {
 
     /// Returns true if new watches count against their connection's [`Allowance`].
     pub(crate) fn limits_watches(&self) -> bool {
-        self.watches.load(Relaxed) < self.rationed.load(Relaxed)
+        self.clients.load(Relaxed) < self.rationed.load(Relaxed)
     }
 
     /// Returns true if writes for coordination count against their connection's [`Allowance`].
@@ -245,6 +284,12 @@ impl Backstop {
     /// The bytes by which the data may still grow, negative while growth is refused. `None` if memory is not measured.
     pub(crate) fn data_headroom(&self) -> Option<i64> {
         Some(self.data.load(Relaxed)).filter(|bytes| *bytes < 1 << 62)
+    }
+
+    /// The bytes that may be written before writes are refused or delayed.
+    pub(super) fn growth_headroom(&self) -> i64 {
+        let unrationed = self.changes.load(Relaxed) - self.rationed.load(Relaxed);
+        self.data.load(Relaxed).min(unrationed)
     }
 
     /// Estimates how much data can be added before writes are refused for long. `None` if memory is not measured.
@@ -258,18 +303,18 @@ impl Backstop {
         self.data.load(Relaxed) < OPERATION_BYTES.cast_signed()
     }
 
-    pub(super) fn set(&self, headroom: Headroom) {
+    pub(super) fn set(&self, headroom: Headroom, rationed: i64) {
         self.data.store(headroom.data, Relaxed);
         self.capacity.store(headroom.capacity, Relaxed);
-        self.watches.store(headroom.watches, Relaxed);
+        self.clients.store(headroom.clients, Relaxed);
+        self.changes.store(headroom.changes, Relaxed);
         self.coordination.store(headroom.coordination, Relaxed);
-        self.rationed.store(headroom.rationed, Relaxed);
+        self.rationed.store(rationed, Relaxed);
         self.renew_transient(headroom);
     }
 
     /// Forgets what requests have claimed, because they release it soon. That must happen even if a measurement fails.
     pub(super) fn renew_transient(&self, headroom: Headroom) {
-        self.clients.store(headroom.clients, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
         self.connections.store(headroom.applying, Relaxed);
     }
@@ -298,12 +343,15 @@ mod tests {
         let backstop = Backstop::default();
         assert_eq!(backstop.claim(MemoryClaim::Data(1 << 40)), Ok(()));
         assert_eq!(backstop.data_headroom(), None);
-        backstop.set(Headroom {
-            data: 1_000,
-            watches: 1_000,
-            operations: 1_000,
-            ..Headroom::UNLIMITED
-        });
+        backstop.set(
+            Headroom {
+                data: 1_000,
+                clients: 1_000,
+                operations: 1_000,
+                ..Headroom::UNLIMITED
+            },
+            0,
+        );
         let fits = |claim| backstop.claim(claim).is_ok();
         let writes = [600, 600, 400, 1, 0].map(|bytes| fits(MemoryClaim::Data(bytes)));
         assert_eq!(writes, [true, false, true, false, true]);
@@ -320,14 +368,17 @@ mod tests {
     /// Growth is refused, and `left` bytes remain, of which the last megabyte is rationed.
     fn full(left: i64) -> Backstop {
         let backstop = Backstop::default();
-        backstop.set(Headroom {
-            data: -1,
-            clients: left,
-            watches: left,
-            coordination: left,
-            rationed: 1_000_000,
-            ..Headroom::UNLIMITED
-        });
+        backstop.set(
+            Headroom {
+                data: -1,
+                clients: left,
+                coordination: left,
+                changes: left,
+                operations: left,
+                ..Headroom::UNLIMITED
+            },
+            1_000_000,
+        );
         backstop
     }
 
@@ -362,6 +413,18 @@ mod tests {
             .unwrap_err();
         assert_eq!((0..).take_while(|_| request().is_ok()).count(), 20);
         assert!(flood(&backstop, &Allowance::default()) > 20);
+    }
+
+    #[test]
+    fn a_snapshot_that_is_short_of_memory_delays_only_bulk_writes() {
+        let (backstop, bulk) = (full(1_100_000), Allowance::default());
+        let admits = |allowance, purpose| backstop.admits_change(1_000, allowance, || purpose);
+        let admitted = (0..).take_while(|_| admits(&bulk, Purpose::Overwrite));
+        assert_eq!(admitted.count(), 100 + 9);
+        assert!(backstop.limits_changes() && !admits(&bulk, Purpose::Data));
+        assert!(admits(&bulk, Purpose::Coordination) && admits(&bulk, Purpose::Exempt));
+        let modest = Allowance::default();
+        assert!(admits(&modest, Purpose::Data));
     }
 
     #[test]

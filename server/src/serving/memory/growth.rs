@@ -4,12 +4,13 @@
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
-use quorate_protocol::{Id, SessionId};
+use quorate_protocol::{CreateMode, Id, SessionId};
 use quorate_state::internal::LEASE_MEMORY_BYTES;
 use quorate_state::kv::{AuthChange, Import, Keys, Op, Put, Request, Step, Store};
 use quorate_state::{State, Write};
 
 use crate::locks::KUBERNETES_LEASES;
+use crate::locks::keys::is_deleted_object;
 use crate::traffic::{limits, targets};
 
 /// Roughly what an operation stores beside the bytes of its request.
@@ -22,16 +23,18 @@ const COORDINATION_BYTES_MAX: usize = 16 << 10;
 const RECORD_START: &[u8] = br#"{"recipe":"#;
 /// A semaphore's directory has its number of permits.
 const NUMBER_BYTES_MAX: usize = 20;
-const EPHEMERAL: i32 = 1;
-const PERSISTENT_SEQUENTIAL: i32 = 2;
-const EPHEMERAL_SEQUENTIAL: i32 = 3;
+/// Kubernetes writes a revision to this key before each compaction, and skips the compaction if that fails.
+const KUBERNETES_COMPACTION_KEY: &[u8] = b"compact_rev_key";
 
 /// What a write that adds something is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// It must pass: it releases a lock, replaces data with no more data, or sets the limits.
+    /// It must pass: it releases a lock, sets the limits, or lets Kubernetes compact.
     Exempt,
+    /// The write replaces or deletes at least as much data as it writes, so it takes memory only during a snapshot.
+    Overwrite,
     /// It is coordination, and its znode or key exists. A holder renews, and a standby polls, for as long as it likes.
+    /// So do the updates with which Kubernetes deletes an object.
     Renewal,
     /// It may be part of a lock, an election or a registration: a lease, a leased key, a Kubernetes Lease, an ephemeral
     /// znode, or a lock's directory.
@@ -99,16 +102,13 @@ pub(crate) fn of_write(write: &Write, request_bytes: usize, identities: &[Id]) -
 
 /// `bytes` is the result of [`of_kv_request`].
 pub(crate) fn purpose_of_kv_request(request: &Request, bytes: u64, store: &Store) -> Purpose {
-    fn of_op(op: &Op, store: &Store) -> Purpose {
+    fn of_op(op: &Op, is_small: bool, store: &Store) -> Purpose {
         match op {
             Op::Range(_) | Op::Delete(_) => Purpose::Exempt,
-            Op::Put(Put { key, lease, .. }) => Purpose::of(
-                lease.unwrap_or(0) != 0 || key.starts_with(KUBERNETES_LEASES.as_bytes()),
-                store.pairs(&Keys::one(key.clone())).next().is_some(),
-            ),
+            Op::Put(put) => purpose_of_put(put, is_small, store),
             Op::Txn(txn) => {
                 let ops = txn.success.iter().chain(&txn.failure);
-                ops.map(|op| of_op(op, store))
+                ops.map(|op| of_op(op, is_small, store))
                     .max()
                     .unwrap_or(Purpose::Exempt)
             }
@@ -116,9 +116,27 @@ pub(crate) fn purpose_of_kv_request(request: &Request, bytes: u64, store: &Store
     }
     match request {
         Request::Grant { .. } => Purpose::Coordination,
-        Request::Op(op) if bytes <= COORDINATION_BYTES_MAX as u64 => of_op(op, store),
+        Request::Op(op) => of_op(op, bytes <= COORDINATION_BYTES_MAX as u64, store),
         _ => Purpose::Data,
     }
+}
+
+fn purpose_of_put(put: &Put, is_small: bool, store: &Store) -> Purpose {
+    let (key, value) = (&put.key, put.value.as_deref().unwrap_or_default());
+    // Each compaction frees its versions. So these take bounded memory, even from a client that never compacts.
+    let versions_max = COORDINATION_BYTES_MAX / NUMBER_BYTES_MAX;
+    if key == KUBERNETES_COMPACTION_KEY
+        && value.len() <= NUMBER_BYTES_MAX
+        && !store.has_versions(key, versions_max)
+    {
+        return Purpose::Exempt;
+    }
+    let exists = store.pairs(&Keys::one(key.clone())).next().is_some();
+    let is_leased = put.lease.unwrap_or(0) != 0 || key.starts_with(KUBERNETES_LEASES.as_bytes());
+    Purpose::of(
+        is_small && is_leased || exists && is_deleted_object(value),
+        exists,
+    )
 }
 
 /// Estimates what the znodes took that `write` deletes.
@@ -142,33 +160,44 @@ pub(crate) fn released_by(write: &Write, state: &State) -> u64 {
     }
 }
 
+/// `bytes` is the result of [`of_write`].
 pub(crate) fn purpose_of_write(
     write: &Write,
-    request_bytes: usize,
+    (request_bytes, bytes): (usize, u64),
     session: SessionId,
     state: &State,
 ) -> Purpose {
     if is_exempt(write, request_bytes, session, state) {
         return Purpose::Exempt;
     }
-    if request_bytes > COORDINATION_BYTES_MAX {
-        return Purpose::Data;
+    if released_by(write, state) >= bytes {
+        return Purpose::Overwrite;
     }
+    let is_small = request_bytes <= COORDINATION_BYTES_MAX;
     let of_create = |create: &Create| {
         let data = create.data.as_deref().unwrap_or_default();
-        let is_ephemeral = matches!(create.flags, EPHEMERAL | EPHEMERAL_SEQUENTIAL);
-        let is_sequential = matches!(create.flags, PERSISTENT_SEQUENTIAL | EPHEMERAL_SEQUENTIAL);
+        let mode = CreateMode::from_flags(create.flags, None).unwrap_or(CreateMode::Persistent);
         Purpose::of(
-            is_ephemeral || data.is_empty() || data.starts_with(RECORD_START),
-            !is_sequential && state.stat(&create.path).is_some(),
+            is_small && (mode.is_ephemeral() || data.is_empty() || data.starts_with(RECORD_START)),
+            !mode.is_sequential() && state.stat(&create.path).is_some(),
         )
     };
     let of_set = |set: &SetData| {
-        let data = set.data.as_deref().unwrap_or_default();
-        let stat = state.stat(&set.path).unwrap_or_default();
-        let is_number = stat.data_length == 0 && data.len() <= NUMBER_BYTES_MAX;
+        let (data, stat) = (
+            set.data.as_deref().unwrap_or_default(),
+            state.stat(&set.path),
+        );
         let is_record = data.starts_with(RECORD_START);
-        Purpose::of(stat.ephemeral_owner != 0 || is_number || is_record, true)
+        match stat.filter(|it| data.len() <= it.data_length.unsigned_abs() as usize) {
+            Some(_) if is_small && (is_record || data.is_empty()) => Purpose::Exempt,
+            Some(_) => Purpose::Overwrite,
+            None => {
+                let stat = stat.unwrap_or_default();
+                let is_number = stat.data_length == 0 && data.len() <= NUMBER_BYTES_MAX;
+                let is_coordination = stat.ephemeral_owner != 0 || is_number || is_record;
+                Purpose::of(is_small && is_coordination, true)
+            }
+        }
     };
     let of_op = |op: &MultiOp| match op {
         MultiOp::Create(it)
@@ -185,6 +214,8 @@ pub(crate) fn purpose_of_write(
         | Write::CreateContainer(it)
         | Write::Extended(ExtendedWrite::CreateIfNotExists(it)) => of_create(it),
         Write::SetData(it) => of_set(it),
+        // A client may have to grant itself the permission to delete.
+        Write::SetAcl(_) => Purpose::of(is_small, false),
         Write::Multi(ops) => ops.iter().map(of_op).max().unwrap_or(Purpose::Exempt),
         _ => Purpose::Data,
     }
@@ -198,13 +229,7 @@ fn is_exempt(write: &Write, request_bytes: usize, session: SessionId, state: &St
     };
     match write {
         Write::Create(it) | Write::Create2(it) => it.path == limits::PATH,
-        Write::SetData(it) => {
-            let length = it.data.as_ref().map_or(0, |data| data.len());
-            let stored = state
-                .stat(&it.path)
-                .map(|stat| stat.data_length.unsigned_abs());
-            it.path == limits::PATH || stored.is_some_and(|stored| length <= stored as usize)
-        }
+        Write::SetData(it) => it.path == limits::PATH,
         _ => request_bytes <= COORDINATION_BYTES_MAX && targets::is_release(write, is_own),
     }
 }

@@ -1,23 +1,27 @@
 //! The tasks that measure the process's memory, poll the peers for theirs, and act on both.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use quorate_state::State;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::backstop::{LowMemory, MemoryClaim, OVERFLOW_COST};
-use super::pressure::{AddressSpace, Gaps, Headroom, Reading};
+use super::pressure::{AddressSpace, Gaps, Headroom, Reading, SnapshotCost};
 use super::quorum::Peers;
+use super::stopped_peers::StoppedPeers;
 use super::{OUT_OF_MEMORY, in_memory};
 use crate::health::exchange;
 use crate::health::vitals::MemoryReport;
-use crate::metrics::process;
 use crate::replica::defragmentation::Defragmenter;
 use crate::replica::outbox::Disconnect;
 use crate::replica::{CONTENDER_BYTES, CONTENDERS_KEPT, Replica};
 use crate::serving::node::Node;
+use crate::system::memory::{LIMIT_INTERVAL, Meter, data_space_bytes};
 use crate::system::tasks;
 use crate::system::ticks::tick;
 
@@ -26,29 +30,14 @@ const GROWTH_BYTES_PER_MS: i64 = 1 << 20;
 const MEASUREMENT_PAUSE_MS_MIN: i64 = 20;
 const POLL_PAUSE_MS_MIN: i64 = 100;
 const PAUSE_MS_MAX: i64 = 1_000;
-/// How often the limit is read again. An operator can change it while the server runs.
-const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// Peers delay their writes for a snapshot only for as long as it would take at this rate, or for [`LIMIT_INTERVAL`] at least. A
+/// hung disk or a stalled download must not hold up the ensemble.
+const SNAPSHOT_BYTES_PER_MS_MIN: u64 = 8 << 10;
 /// How often each connection's allowance is renewed.
 const ALLOWANCE_PERIOD_S: u64 = 60;
 /// How often a dropped lock index is tried again. An attempt holds the state's read lock while it visits ephemeral
 /// znodes and leased keys, until it has found too many contenders.
 const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
-/// ZooKeeper lists up to this size are never refused for lack of memory.
-const SMALL_LIST_BYTES: i64 = 4 << 20;
-/// A list takes up to three times its size while it is built, and the next one may begin before it is measured.
-const LIST_COST: i64 = 6;
-/// Writes of this total size may always be in flight.
-const IN_FLIGHT_BYTES_MIN: i64 = 2 << 20;
-/// A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
-const IN_FLIGHT_COST: i64 = 32;
-/// The log's cache may always have this size. It fills with the entries that a server stores without applying them.
-const LOG_CACHE_BYTES_MIN: i64 = 1 << 20;
-const LOG_CACHE_COST: i64 = 4;
-/// A follower may always hold this much of its leader's entries until they are on the disk, and one more request.
-const APPENDED_BYTES_MIN: i64 = 256 << 10;
-const APPENDED_COST: i64 = 8;
-/// Events and responses that cannot wait may always take this much.
-const OVERFLOW_BYTES_MIN: u64 = 4 << 20;
 
 struct Monitor<'a> {
     server: &'a Node,
@@ -68,7 +57,8 @@ pub(super) async fn run(server: &Node) {
         monitor.poll_peers(),
         monitor.keep_lock_index(),
         monitor.shorten_history(),
-        monitor.defragment()
+        monitor.defragment(),
+        monitor.help_stopped_peers()
     );
 }
 
@@ -87,44 +77,58 @@ fn pause(headroom: i64, ms_min: i64) -> Sleep {
 }
 
 impl Monitor<'_> {
-    fn read(&self, limit: Option<u64>) -> Option<Reading> {
+    fn read(&self, meter: &Meter, snapshots: &mut SnapshotCost) -> Option<Reading> {
+        // Before the process is measured, because this may wait for a long entry.
+        let look = |state: &State| (state.footprint(), state.pays_for_view());
+        let (footprint, has_view) = self.server.replica.inspect(look);
+        let used = meter.used_bytes()?;
         Some(Reading {
-            limit: limit?,
-            // Before the process is measured, because this may wait for a long entry.
-            footprint: self.server.replica.inspect(State::footprint),
-            used: process::used_bytes(limit?)?,
+            limit: meter.limit_bytes(),
+            used,
+            footprint,
+            snapshot_bytes: snapshots.update(used, footprint.stored_bytes, has_view),
         })
     }
 
     async fn measure(&self) {
-        let read_limit = || (!tasks::is_simulated()).then(process::resident_limit_bytes);
-        let (mut limit, mut limit_read) = (read_limit().flatten(), Instant::now());
+        let (mut meter, mut limit_read) = (Meter::read(), Instant::now());
         let (mut own, mut was_refused) = (Headroom::UNLIMITED, false);
-        let started = Instant::now();
+        let (started, mut snapshot_began) = (Instant::now(), None);
         let (mut address_space, mut gaps) = (AddressSpace::default(), Gaps::default());
+        let mut snapshots = SnapshotCost::default();
         loop {
             if limit_read.elapsed() >= LIMIT_INTERVAL {
-                (limit, limit_read) = (read_limit().flatten().or(limit), Instant::now());
+                (meter, limit_read) = (Meter::read().or(meter), Instant::now());
             }
-            let Some(reading) = self.read(limit) else {
-                // With a limit, the reason may be that no file descriptor was free.
-                sleep(limit.map_or(LIMIT_INTERVAL, |_| pause_for(0, MEASUREMENT_PAUSE_MS_MIN)))
-                    .await;
-                if limit.is_none() {
+            let Some(reading) = meter.as_ref().and_then(|it| self.read(it, &mut snapshots)) else {
+                // With a meter, the reason may be that no file descriptor was free.
+                let retry = |_| pause_for(0, MEASUREMENT_PAUSE_MS_MIN);
+                sleep(meter.as_ref().map_or(LIMIT_INTERVAL, retry)).await;
+                if meter.is_none() {
                     self.latest.send_replace(None);
                 }
                 self.server.backstop.renew_transient(own);
                 continue;
             };
             own = reading.headroom(own);
-            if let Some((used, limit)) = process::data_space_bytes() {
+            if let Some((used, limit)) = data_space_bytes() {
                 let room = address_space.data_headroom(used, limit, reading.footprint.stored_bytes);
                 own.data = own.data.min(room);
+                own.capacity = own.capacity.min(room);
                 own.coordination = own.coordination.min(room + reading.reserve() / 2);
                 own.clients = own.coordination;
             }
-            own.capacity = own.data.saturating_add_unsigned(gaps.update(reading));
-            let shared = self.act_on(reading, own);
+            // The old values that a snapshot keeps are in the capacity already.
+            let gaps = gaps.update(reading);
+            let gaps = gaps.saturating_sub(reading.snapshot_bytes.unwrap_or(0));
+            own.capacity = own.capacity.saturating_add_unsigned(gaps);
+            snapshot_began = reading
+                .snapshot_bytes
+                .and(snapshot_began.or(Some(Instant::now())));
+            let expected_ms = reading.footprint.stored_bytes / SNAPSHOT_BYTES_PER_MS_MIN;
+            let expected = Duration::from_millis(expected_ms).max(LIMIT_INTERVAL);
+            let is_overdue = snapshot_began.is_some_and(|at: Instant| at.elapsed() > expected);
+            let shared = self.act_on(reading, own, is_overdue);
             let (backstop, extensions) = (&self.server.backstop, self.server.replica.extensions());
             extensions.set_data_capacity(backstop.data_capacity());
             let period = started.elapsed().as_secs() / ALLOWANCE_PERIOD_S;
@@ -134,12 +138,12 @@ impl Monitor<'_> {
                 log_change(reading, is_refused);
             }
             self.latest.send_replace(Some((reading, own)));
-            pause(shared.data, MEASUREMENT_PAUSE_MS_MIN).await;
+            pause(backstop.growth_headroom(), MEASUREMENT_PAUSE_MS_MIN).await;
         }
     }
 
-    /// Returns the headroom that this server shares with a quorum.
-    fn act_on(&self, reading: Reading, own: Headroom) -> Headroom {
+    /// Returns the headroom that this server shares with a quorum. `is_overdue` is true if its snapshot takes too long.
+    fn act_on(&self, reading: Reading, own: Headroom, is_overdue: bool) -> Headroom {
         let (server, replica) = (self.server, &self.server.replica);
         let peers = Peers {
             own: server.config.server_id.into(),
@@ -147,8 +151,8 @@ impl Monitor<'_> {
             reports: server.health.board.memory_reports(Instant::now()),
             is_quorum: |servers: &_| server.consensus.raft.view().is_quorum(servers),
         };
-        let shared = peers.limit(own, reading.data_size());
-        server.backstop.set(shared);
+        let shared = peers.limit(own, reading.data_size(), reading.rationed());
+        server.backstop.set(shared, reading.rationed());
         server.connections.set_out_of_memory(own.applying < 0);
         limit_transient_memory(server, own.operations);
         let applicable = if peers.may_stop(false) {
@@ -159,7 +163,9 @@ impl Monitor<'_> {
         replica.affordable.applied_bytes.store(applicable, Relaxed);
         let had_stopped = replica.is_out_of_memory();
         let stops = replica.awaits_snapshot() || own.applying < 0 && peers.may_stop(had_stopped);
-        *server.health.memory.lock() = MemoryReport::new(own, reading.data_size(), stops);
+        let mut report = MemoryReport::new(own, reading.data_size(), stops);
+        report.changes.take_if(|_| is_overdue);
+        *server.health.memory.lock() = report;
         if stops != had_stopped && !replica.awaits_snapshot() {
             replica.set_out_of_memory(stops);
             let (used_mib, limit_mib) = (reading.used >> 20, reading.limit >> 20);
@@ -175,12 +181,39 @@ impl Monitor<'_> {
 
     /// Near the limit, the regular status exchange is too slow to follow the peers' memory.
     async fn poll_peers(&self) {
+        let (server, health) = (self.server, &self.server.health);
+        // A silent voter must not delay the polls of the others.
+        let (mut polled, mut polls) = (BTreeSet::new(), FuturesUnordered::new());
         while !tasks::is_simulated() {
-            let headroom = self.server.backstop.data_headroom().unwrap_or(i64::MAX);
-            pause(headroom, POLL_PAUSE_MS_MIN).await;
-            if pause_for(headroom, POLL_PAUSE_MS_MIN) < exchange::INTERVAL {
-                self.server.health.probe_voters().await;
+            let headroom = server.backstop.growth_headroom();
+            let mut next = std::pin::pin!(pause(headroom, POLL_PAUSE_MS_MIN));
+            loop {
+                tokio::select! {
+                    () = &mut next => break,
+                    Some(voter) = polls.next() => polled.remove(&voter),
+                };
             }
+            if pause_for(headroom, POLL_PAUSE_MS_MIN) < exchange::INTERVAL {
+                let voters = server.consensus.raft.view().other_voters().into_iter();
+                polls.extend(
+                    voters
+                        .filter(|it| polled.insert(*it))
+                        .map(|voter| async move {
+                            health.probe(voter, &health.own_vitals()).await;
+                            voter
+                        }),
+                );
+            }
+        }
+    }
+
+    async fn help_stopped_peers(&self) {
+        let (mut latest, mut peers) = (self.latest.subscribe(), StoppedPeers::default());
+        while latest.changed().await.is_ok() {
+            let Some((reading, _)) = *latest.borrow_and_update() else {
+                continue;
+            };
+            peers.check(self.server, reading.data_size()).await;
         }
     }
 
@@ -193,7 +226,7 @@ impl Monitor<'_> {
         loop {
             let room = latest
                 .borrow_and_update()
-                .map_or(i64::MAX, |(_, own)| own.lock_index);
+                .map_or(i64::MAX, |(reading, own)| own.data - reading.rationed());
             let fitting = in_memory(room.max(0).unsigned_abs() / CONTENDER_BYTES);
             if !locks.is_suspended() {
                 let capacity = locks.contender_count().saturating_add(fitting);
@@ -232,7 +265,7 @@ impl Monitor<'_> {
         while latest.changed().await.is_ok() {
             let is_short = latest
                 .borrow_and_update()
-                .is_some_and(|(_, own)| own.operations < own.rationed);
+                .is_some_and(|(reading, own)| own.operations < reading.rationed());
             if is_short && replica.has_long_history() {
                 replica.in_pause(Replica::shorten_history).await.ok();
             }
@@ -242,6 +275,7 @@ impl Monitor<'_> {
     async fn defragment(&self) {
         let (mut latest, mut defragmenter) = (self.latest.subscribe(), Defragmenter::default());
         while latest.changed().await.is_ok() {
+            self.server.replica.merge_patches().await;
             let Some((reading, own)) = *latest.borrow_and_update() else {
                 continue;
             };
@@ -254,25 +288,29 @@ impl Monitor<'_> {
     }
 }
 
-/// Fits what is never refused for growth into `room_bytes`: ZooKeeper lists, writes in flight, the log's cache, and output that cannot wait.
+/// Fits what is never refused for growth into `room_bytes`. Each use gets the room divided by what one of its bytes costs, but at
+/// least a minimum.
 fn limit_transient_memory(server: &Node, room_bytes: i64) {
-    let share = |cost: i64, min: i64| min.max(room_bytes / cost).unsigned_abs();
-    let extensions = server.replica.extensions();
-    extensions.set_affordable_answer(in_memory(share(LIST_COST, SMALL_LIST_BYTES)));
-    let in_flight = in_memory(share(IN_FLIGHT_COST, IN_FLIGHT_BYTES_MIN));
-    server.proposal_budget.set_affordable_bytes(in_flight);
+    let share = |cost: i64, min: i64| in_memory(min.max(room_bytes / cost).unsigned_abs());
+    let replica = &server.replica;
+    // A ZooKeeper list takes up to three times its size while it is built, and the next one may begin before it is measured.
+    replica
+        .extensions()
+        .set_affordable_answer(share(6, 4 << 20));
+    // A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
     server
-        .log
-        .set_affordable_cache(in_memory(share(LOG_CACHE_COST, LOG_CACHE_BYTES_MIN)));
-    let appended = in_memory(share(APPENDED_COST, APPENDED_BYTES_MIN));
-    server
-        .replica
+        .proposal_budget
+        .set_affordable_bytes(share(32, 2 << 20));
+    // The cache fills with the entries that a server stores without applying them.
+    server.log.set_affordable_cache(share(4, 1 << 20));
+    // A follower holds its leader's entries until they are on the disk, and one more request.
+    replica
         .affordable
         .appended_bytes
-        .store(appended, Relaxed);
-    let overflow = share(OVERFLOW_COST, 0).min(server.memory_budget.overflow);
-    let overflow = in_memory(overflow.max(OVERFLOW_BYTES_MIN));
-    server.replica.set_overflow_bytes_max(overflow);
+        .store(share(8, 256 << 10), Relaxed);
+    // Events and responses that cannot wait.
+    let overflow = share(OVERFLOW_COST, 0).min(in_memory(server.memory_budget.overflow));
+    replica.set_overflow_bytes_max(overflow.max(4 << 20));
 }
 
 fn log_change(reading: Reading, is_refused: bool) {

@@ -5,10 +5,13 @@
 //! | Use | Share of the reserve |
 //! | --- | --- |
 //! | Writes that add data | None |
+//! | Bulk writes during a snapshot, which keeps the old values | An eighth |
+//! | Other writes during a snapshot | Three eighths |
 //! | Watches, sessions, leases, locks and elections; what a request holds temporarily | Half |
 //! | Applying the log; connections | Three quarters |
 //!
-//! What lasts must also leave the memory that deleting the data would take. The lock index is dropped before all of these.
+//! What lasts must also leave the memory that deleting the data would take. The lock index is dropped before all of these. The
+//! memory of a snapshot does not last, so it delays writes instead of refusing them.
 
 use quorate_state::Footprint;
 
@@ -22,24 +25,24 @@ const STOPPED_BYTES_MIN: i64 = 20 << 20;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) limit: u64,
-    /// The anonymous resident memory. The page cache is not part of it, because the kernel can reclaim that.
+    /// The memory that the kernel cannot reclaim.
     pub(super) used: u64,
     pub(super) footprint: Footprint,
+    /// The part of `used` that a snapshot or backup in progress has added.
+    pub(super) snapshot_bytes: Option<u64>,
 }
 
 /// What is left for each use, in bytes. It is negative beyond the threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Headroom {
-    pub(super) lock_index: i64,
     pub(super) data: i64,
     /// `data`, with the memory that defragmentation can still gain.
     pub(super) capacity: i64,
-    /// For new sessions and concurrent requests. The next two differ from it only through the peers' memory.
+    /// For watches and sessions. The next one differs from it only through the peers' memory.
     pub(super) clients: i64,
-    pub(super) watches: i64,
     pub(super) coordination: i64,
-    /// The last part of `watches` and `coordination`, of which each connection gets only an allowance.
-    pub(super) rationed: i64,
+    /// For the data that is written during a snapshot, and otherwise unlimited.
+    pub(super) changes: i64,
     pub(super) operations: i64,
     pub(super) applying: i64,
 }
@@ -47,13 +50,11 @@ pub(super) struct Headroom {
 impl Headroom {
     /// The headroom where memory is not measured. Claims cannot use it up.
     pub(super) const UNLIMITED: Self = Self {
-        lock_index: i64::MAX,
         data: i64::MAX,
         capacity: i64::MAX,
         clients: i64::MAX,
-        watches: i64::MAX,
         coordination: i64::MAX,
-        rationed: 0,
+        changes: i64::MAX,
         operations: i64::MAX,
         applying: i64::MAX,
     };
@@ -69,6 +70,11 @@ impl Reading {
         signed(reserve_bytes(self.limit))
     }
 
+    /// The last part of the headroom for clients, coordination and changes, of which each connection gets only an allowance.
+    pub(super) fn rationed(self) -> i64 {
+        self.reserve() / 4
+    }
+
     /// The size of the data with the memory for deleting it. All replicas of one state compute the same value.
     pub(super) fn data_size(self) -> i64 {
         signed(self.footprint.stored_bytes + self.footprint.deletion_bytes)
@@ -81,20 +87,41 @@ impl Reading {
         let lasting = free - signed(self.footprint.deletion_bytes);
         // A refusal ends only with a margin, so that it does not flap.
         let steady = |room: i64, last: i64| room - if last < 0 { reserve / 32 } else { 0 };
+        let coordination = lasting - reserve / 2;
+        let capacity = lasting + signed(self.snapshot_bytes.unwrap_or(0)) - reserve;
         Headroom {
-            lock_index: lasting - reserve * 5 / 4,
-            data: steady(lasting - reserve, last.data),
-            capacity: lasting - reserve,
-            clients: lasting - reserve / 2,
-            watches: lasting - reserve / 2,
-            coordination: lasting - reserve / 2,
-            rationed: reserve / 4,
+            data: steady(capacity, last.data).min(coordination),
+            capacity,
+            clients: coordination,
+            coordination,
+            changes: self
+                .snapshot_bytes
+                .map_or(i64::MAX, |_| coordination - reserve / 8),
             operations: free - reserve / 2,
             applying: steady(
                 free - (reserve / 4).max(STOPPED_BYTES_MIN.min(reserve / 2)),
                 last.applying,
             ),
         }
+    }
+}
+
+/// Measures what snapshots and backups add to the memory of the process: their buffers, and the old values of what changes.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotCost {
+    /// What the process used beside its data before.
+    overhead: Option<i64>,
+}
+
+impl SnapshotCost {
+    pub(super) fn update(&mut self, used: u64, stored: u64, has_view: bool) -> Option<u64> {
+        let overhead = signed(used) - signed(stored);
+        if !has_view {
+            self.overhead = Some(overhead);
+            return None;
+        }
+        let before = *self.overhead.get_or_insert(overhead);
+        Some((overhead - before).max(0).unsigned_abs())
     }
 }
 
@@ -172,30 +199,40 @@ mod tests {
             limit: 1_000 << 20,
             used: used << 20,
             footprint,
+            snapshot_bytes: None,
         }
     }
 
     #[test]
-    fn the_lock_index_goes_first_then_data_then_unrationed_watches_then_coordination_then_applying()
-    {
-        for (lost, used) in [700, 760, 810, 860, 910, 960].into_iter().enumerate() {
-            let it = reading(used, 0).headroom(Headroom::UNLIMITED);
-            let uses = [
-                it.lock_index,
-                it.data,
-                it.watches - it.rationed,
-                it.coordination,
-                it.applying,
-            ];
-            let expected = [0, 1, 2, 3, 4].map(|rank| rank < lost);
+    fn data_goes_first_then_unrationed_watches_then_coordination_then_applying() {
+        for (lost, used) in [760, 810, 860, 910, 960].into_iter().enumerate() {
+            let reading = reading(used, 0);
+            let it = reading.headroom(Headroom::UNLIMITED);
+            let unrationed = it.clients - reading.rationed();
+            let uses = [it.data, unrationed, it.coordination, it.applying];
+            let expected = [0, 1, 2, 3].map(|rank| rank < lost);
             assert_eq!(uses.map(|it| it < 0), expected, "{used}");
         }
     }
 
     #[test]
+    fn a_snapshot_limits_changes_before_it_takes_room_from_data_or_locks() {
+        let mut cost = SnapshotCost::default();
+        assert_eq!(cost.update(780 << 20, 700 << 20, false), None);
+        let rooms = [780, 830, 880, 910].map(|used| {
+            let mut reading = reading(used, 0);
+            reading.snapshot_bytes = cost.update(reading.used, 700 << 20, true);
+            let it = reading.headroom(Headroom::UNLIMITED);
+            [it.changes - reading.rationed(), it.changes, it.data].map(|room| room >> 20)
+        });
+        let expected = [[45, 95, 20], [-5, 45, 20], [-55, -5, 20], [-85, -35, -10]];
+        assert_eq!(rooms, expected);
+    }
+
+    #[test]
     fn nothing_that_lasts_takes_the_memory_for_deletes() {
         let headroom = reading(551, 350).headroom(Headroom::UNLIMITED);
-        assert!(headroom.watches < 0 && headroom.coordination < 0);
+        assert!(headroom.clients < 0 && headroom.coordination < 0);
         let headroom = reading(550, 350).headroom(Headroom::UNLIMITED);
         assert!(headroom.operations >= 350 << 20 && headroom.applying > 350 << 20);
     }

@@ -1,11 +1,12 @@
 //! What the memory of a server's peers means for it. Synchronous, without I/O or clocks.
 //!
-//! Every server applies every write, so growth needs room on a quorum of the voters. A peer without a report is down, slow,
-//! unmeasured or of an earlier release, and counts as having room.
+//! Every server applies every write, so growth needs room on a quorum of the voters. A silent voter counts with what it last
+//! reported. One that has never responded counts as the smallest of the other peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::pressure::Headroom;
+use crate::health::board::PeerMemory;
 use crate::health::vitals::MemoryReport;
 
 impl MemoryReport {
@@ -15,12 +16,16 @@ impl MemoryReport {
             true => -1,
             false => data_size.saturating_add(room),
         };
+        let has_view = own.changes < i64::MAX;
         Self {
             data_max: size_max(own.data),
             capacity_max: size_max(own.capacity),
             coordination_max: size_max(own.coordination),
             is_short: has_stopped || own.operations < 0,
             has_stopped,
+            changes: Some(own.changes).filter(|_| has_view && !has_stopped),
+            loadable_max: (has_stopped && !has_view)
+                .then(|| data_size.saturating_add(own.capacity)),
         }
     }
 }
@@ -29,29 +34,41 @@ pub(super) struct Peers<Q> {
     pub(super) own: u64,
     /// Without this server.
     pub(super) voters: BTreeSet<u64>,
-    pub(super) reports: BTreeMap<u64, MemoryReport>,
+    pub(super) reports: BTreeMap<u64, PeerMemory>,
     pub(super) is_quorum: Q,
 }
 
 impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
-    fn voters_with(&self, has_room: impl Fn(&MemoryReport) -> bool) -> BTreeSet<u64> {
-        let counts = |voter: &u64| self.reports.get(voter).is_none_or(&has_room);
-        self.voters.iter().copied().filter(counts).collect()
+    /// Returns the report of `voter`, unless it is silent.
+    fn recent(&self, voter: u64) -> Option<&MemoryReport> {
+        let known = self.reports.get(&voter)?;
+        known.is_recent.then_some(&known.report)
+    }
+
+    fn all_recent(&self) -> impl Iterator<Item = &MemoryReport> {
+        self.voters.iter().filter_map(|voter| self.recent(*voter))
     }
 
     /// Returns the largest size that a quorum can hold, with this server as one that can, or without it.
     fn size_max(&self, of: fn(&MemoryReport) -> i64, with_own: bool) -> Option<i64> {
+        let reported = |voter: &u64| Some(of(&self.reports.get(voter)?.report));
+        let smallest = self.voters.iter().filter_map(reported).min();
+        let size_of = |voter: &u64| reported(voter).or(smallest).unwrap_or(i64::MAX);
         let fits = |size: &i64| {
-            let mut servers = self.voters_with(|it| of(it) >= *size);
-            servers.extend(with_own.then_some(self.own));
-            (self.is_quorum)(&servers)
+            let holding = self.voters.iter().filter(|it| size_of(it) >= *size);
+            (self.is_quorum)(
+                &holding
+                    .copied()
+                    .chain(with_own.then_some(self.own))
+                    .collect(),
+            )
         };
-        let sizes = self.reports.values().map(of).chain([i64::MAX]);
+        let sizes = self.voters.iter().map(size_of).chain([i64::MAX]);
         sizes.filter(fits).max()
     }
 
     /// Returns the headroom that this server shares with a quorum.
-    pub(super) fn limit(&self, own: Headroom, data_size: i64) -> Headroom {
+    pub(super) fn limit(&self, own: Headroom, data_size: i64, rationed: i64) -> Headroom {
         // Nothing fits only if this server knows no voters yet.
         let room = |of| {
             self.size_max(of, true)
@@ -61,15 +78,23 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
         // The writes of peers with room fill this server in any case. Its clients keep their allowances until it stops.
         let of_peers = self.size_max(|it| it.coordination_max, false);
         let of_peers = of_peers.map_or(i64::MIN, |it| it.saturating_sub(data_size));
-        let of_peers = of_peers.min(own.rationed - 1);
+        let of_peers = of_peers.min(rationed - 1);
         // Stopped servers still complete a quorum, so locks need room only on all that apply.
-        let applying = self.reports.values().filter(|it| !it.has_stopped);
+        let applying = self.all_recent().filter(|it| !it.has_stopped);
         let of_all = applying.map(|it| it.coordination_max).min();
         let of_all = of_all.unwrap_or(i64::MAX).saturating_sub(data_size);
+        // A single voter is waited for, because it would otherwise stop applying during a routine snapshot. That does not hold for
+        // one that is full, and much smaller than a quorum.
+        let capacity = own.capacity.min(room(|it| it.capacity_max));
+        let is_outgrown =
+            |it: &MemoryReport| it.capacity_max < data_size && capacity > it.capacity_max / 4;
+        let changes = self.all_recent().filter(|it| !is_outgrown(it));
+        let changes = changes.filter_map(|it| it.changes);
         Headroom {
+            changes: changes.fold(own.changes, i64::min),
             data: own.data.min(room(|it| it.data_max)),
-            capacity: own.capacity.min(room(|it| it.capacity_max)),
-            watches: own.watches.max(of_peers),
+            capacity,
+            clients: own.clients.max(of_peers),
             coordination: own
                 .coordination
                 .min(room(|it| it.coordination_max).max(of_all))
@@ -81,11 +106,13 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
     /// Returns true if a server that is out of memory may stop applying, or stay stopped, because its peers serve without it.
     pub(super) fn may_stop(&self, has_stopped: bool) -> bool {
         match has_stopped {
-            false => (self.is_quorum)(&self.voters_with(|it| !it.is_short)),
+            false => {
+                let has_room = |voter: &u64| self.recent(*voter).is_none_or(|it| !it.is_short);
+                (self.is_quorum)(&self.voters.iter().copied().filter(has_room).collect())
+            }
             // It still stores the log and votes, so one peer that applies is enough. Silent peers count only if all are silent.
             true => {
-                let reports = self.voters.iter().filter_map(|it| self.reports.get(it));
-                let mut reports = reports.peekable();
+                let mut reports = self.all_recent().peekable();
                 reports.peek().is_none() && !self.voters.is_empty()
                     || reports.any(|it| !it.has_stopped)
             }
@@ -97,10 +124,21 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
 mod tests {
     use super::*;
 
-    const SILENT: Option<MemoryReport> = None;
+    /// A voter that has never responded.
+    const SILENT: Option<PeerMemory> = None;
+
+    fn recent(report: MemoryReport) -> Option<PeerMemory> {
+        let is_recent = true;
+        Some(PeerMemory { report, is_recent })
+    }
+
+    fn fell_silent(known: Option<PeerMemory>) -> Option<PeerMemory> {
+        let is_recent = false;
+        known.map(|it| PeerMemory { is_recent, ..it })
+    }
 
     /// A peer that had this headroom for data when the data had the size 100.
-    fn peer(room: i64) -> Option<MemoryReport> {
+    fn peer(room: i64) -> Option<PeerMemory> {
         let own = Headroom {
             data: room,
             capacity: room + 20,
@@ -108,14 +146,14 @@ mod tests {
             operations: room + 50,
             ..Headroom::UNLIMITED
         };
-        Some(MemoryReport::new(own, 100, false))
+        recent(MemoryReport::new(own, 100, false))
     }
 
-    fn stopped() -> Option<MemoryReport> {
-        Some(MemoryReport::new(Headroom::UNLIMITED, 100, true))
+    fn stopped() -> Option<PeerMemory> {
+        recent(MemoryReport::new(Headroom::UNLIMITED, 100, true))
     }
 
-    fn peers(reports: &[Option<MemoryReport>]) -> Peers<impl Fn(&BTreeSet<u64>) -> bool> {
+    fn peers(reports: &[Option<PeerMemory>]) -> Peers<impl Fn(&BTreeSet<u64>) -> bool> {
         let (numbered, count) = ((2..).zip(reports), reports.len() + 1);
         Peers {
             own: 1,
@@ -131,13 +169,18 @@ mod tests {
             data: 500,
             ..Headroom::UNLIMITED
         };
-        let room = |reports: &[_], size| peers(reports).limit(own, size).data;
+        let room = |reports: &[_], size| peers(reports).limit(own, size, 0).data;
         assert_eq!(room(&[], 100), 500);
         assert_eq!(room(&[peer(10), peer(30)], 100), 30);
         assert_eq!(room(&[peer(10), peer(30)], 140), -10, "a stale report");
         assert_eq!(room(&[peer(-5), peer(900)], 100), 500);
-        assert_eq!(room(&[peer(-5), SILENT], 100), 500);
-        assert_eq!(room(&[peer(1), peer(2), peer(3), SILENT], 100), 3);
+        assert_eq!(room(&[peer(-5), fell_silent(peer(-5))], 100), -5);
+        assert_eq!(room(&[peer(-5), fell_silent(peer(900))], 100), 500);
+        assert_eq!(room(&[peer(900), fell_silent(stopped())], 100), 500);
+        assert_eq!(room(&[peer(-5), SILENT], 100), -5);
+        assert_eq!(room(&[peer(900), SILENT], 100), 500);
+        assert_eq!(room(&[SILENT, SILENT], 100), 500);
+        assert_eq!(room(&[peer(1), peer(2), peer(3), SILENT], 100), 2);
         assert!(room(&[stopped(), peer(-5)], 100) < 0);
         assert!(room(&[stopped(), stopped()], 0) < 0);
     }
@@ -145,14 +188,13 @@ mod tests {
     #[test]
     fn a_server_that_its_peers_have_filled_still_grants_locks() {
         let own = Headroom {
-            watches: -10,
+            clients: -10,
             coordination: -10,
-            rationed: 25,
             ..Headroom::UNLIMITED
         };
         let room = |reports: &[_]| {
-            let shared = peers(reports).limit(own, 100);
-            (shared.watches, shared.coordination)
+            let shared = peers(reports).limit(own, 100, 25);
+            (shared.clients, shared.coordination)
         };
         assert_eq!(room(&[peer(0), peer(0)]), (24, 24));
         assert_eq!(room(&[peer(0), peer(-45)]), (5, 5));
@@ -162,10 +204,36 @@ mod tests {
 
     #[test]
     fn stopped_servers_keep_no_lock_from_those_that_apply() {
-        let room = |reports: &[_]| peers(reports).limit(Headroom::UNLIMITED, 100).coordination;
+        let room = |reports: &[_]| {
+            peers(reports)
+                .limit(Headroom::UNLIMITED, 100, 0)
+                .coordination
+        };
         assert!(room(&[stopped(), stopped()]) > 1 << 60);
         assert_eq!(room(&[stopped(), peer(-60)]), -10);
         assert_eq!(room(&[stopped(), stopped(), stopped(), peer(5)]), 55);
+    }
+
+    #[test]
+    fn changes_wait_for_the_snapshot_of_any_voter_that_responds_and_applies() {
+        let own = Headroom {
+            changes: 7,
+            ..Headroom::UNLIMITED
+        };
+        let writing = |has_stopped| recent(MemoryReport::new(own, 100, has_stopped));
+        let room = |reports: &[_]| peers(reports).limit(Headroom::UNLIMITED, 100, 0).changes;
+        assert_eq!(room(&[peer(0), writing(false)]), 7);
+        let full = Headroom {
+            capacity: -10,
+            ..own
+        };
+        let full = recent(MemoryReport::new(full, 100, false));
+        assert_eq!(room(&[peer(-20), full]), 7);
+        assert_eq!(room(&[peer(500), full]), i64::MAX, "a quorum has room");
+        assert_eq!(
+            room(&[fell_silent(writing(false)), writing(true)]),
+            i64::MAX
+        );
     }
 
     #[test]
@@ -184,7 +252,10 @@ mod tests {
     #[test]
     fn a_report_keeps_its_field_names_and_lacks_nothing_that_it_omits() {
         let json = r#"{"data_max":107,"capacity_max":127,"coordination_max":157,"is_short":false,"has_stopped":false}"#;
-        assert_eq!(serde_json::to_string(&peer(7)).unwrap(), json);
+        assert_eq!(
+            serde_json::to_string(&peer(7).unwrap().report).unwrap(),
+            json
+        );
         let empty: MemoryReport = serde_json::from_str("{}").unwrap();
         assert_eq!((empty.data_max, empty.is_short), (i64::MAX, false));
     }

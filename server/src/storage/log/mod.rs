@@ -525,6 +525,11 @@ impl Log {
         self.shared.options.segment_bytes
     }
 
+    /// The size of the segments that hold entries.
+    pub(crate) fn bytes_on_disk(&self) -> u64 {
+        self.shared.inner.lock().files.len() as u64 * self.segment_bytes()
+    }
+
     /// The size of the segments that a purge up to `index` would remove.
     pub(crate) fn bytes_freed_by_purge(&self, index: u64) -> u64 {
         let inner = self.shared.inner.lock();

@@ -241,14 +241,24 @@ impl SnapshotStore {
         let whole: Vec<SnapshotFile> = all.into_iter().filter_map(Result::ok).collect();
         let (kept, purged) = whole.split_at(keep.max(1).min(whole.len()));
         for snapshot in purged {
-            super::log::remove_if_there(&*self.disk, &snapshot.path)?;
-            self.verified.lock().remove(&snapshot.path);
+            self.remove(&snapshot.path)?;
         }
         if !purged.is_empty() {
             let synced = self.disk.sync_folder(&self.folder);
             synced.map_err(StorageError::during("sync", &self.folder))?;
         }
         Ok(kept.last().and_then(|snapshot| snapshot.info.last))
+    }
+
+    /// Removes the snapshot up to `index`. The caller knows that the log and the other snapshots make up for it.
+    pub(crate) fn remove_at(&self, index: u64) -> Result<(), StorageError> {
+        self.remove(&self.folder.join(name_upto(index)))
+    }
+
+    fn remove(&self, path: &Path) -> Result<(), StorageError> {
+        super::log::remove_if_there(&*self.disk, path)?;
+        self.verified.lock().remove(path);
+        Ok(())
     }
 
     fn temporary(&self) -> Result<Temporary, StorageError> {

@@ -349,7 +349,7 @@ fn of_the_process(server: &Node, sheet: &mut Sheet) {
         "Anonymous (not file-backed) memory of this process (Quorate has no JVM).",
         heap(status.anonymous_bytes),
     );
-    if let Some(limit) = process::memory_limit_bytes() {
+    if let Some(limit) = crate::system::cgroup::memory_limit_bytes() {
         sheet.add(
             "jvm_memory_bytes_max",
             "Memory available to this process: its cgroup limit, or the machine's memory.",

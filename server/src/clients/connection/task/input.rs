@@ -52,7 +52,8 @@ impl Connection {
         if !self.reservation.has_room() {
             let command = self.held.as_ref().map(|it| it.submission.command.len());
             let delayed = self.delayed.as_ref().map(|(_, it)| it.received.bytes);
-            held_bytes += self.buffer_bytes + command.or(delayed).unwrap_or(0);
+            let write = self.large_write.as_ref().map(|it| it.bytes());
+            held_bytes += self.buffer_bytes + command.or(delayed).or(write).unwrap_or(0);
         }
         self.charge.set(held_bytes);
         // A complete request waits for the log, or for the client to read what comes before.

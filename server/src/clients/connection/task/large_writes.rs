@@ -4,18 +4,21 @@
 //! write that looks refused waits until those writes are applied, and until this server has applied everything that was
 //! committed when the write arrived. If it is still refused then, that reply is linearizable. Later requests wait behind it.
 //!
-//! Proposing any other write is safe, because the log decides again.
+//! Proposing any other write is safe, because the log decides again. A bulk write also waits here while a snapshot is
+//! [short of memory](super::memory).
 
 use std::sync::{Arc, LazyLock};
 
-use quorate_protocol::OpCode;
+use quorate_protocol::{ErrorCode, OpCode};
 use quorate_state::internal::{Action, Command};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::core::Received;
 use super::super::forbidden::{Forbidden, Reason};
 use super::Connection;
 use crate::replica::outbox::Disconnect;
+use crate::serving::memory::POLL_INTERVAL;
 use crate::system::log_limit::LogLimit;
 use crate::system::tasks;
 
@@ -32,13 +35,15 @@ pub(super) struct LargeWrite {
 
 #[derive(Debug)]
 enum Stage {
+    /// The write is tried again at this time.
+    AwaitsMemory(Instant),
     Unchecked,
     AwaitsEarlierWrites,
     CatchingUp(AbortOnDropHandle<()>),
     CaughtUp,
 }
 
-/// Ends when this server has caught up for the write, and never if the write is at another stage. Cancel safe.
+/// Ends when this server has caught up for the write or may have memory for it, and never at another stage. Cancel safe.
 pub(super) async fn caught_up(write: &mut Option<Box<LargeWrite>>) {
     if let Some(write) = write
         && let Stage::CatchingUp(task) = &mut write.stage
@@ -48,7 +53,18 @@ pub(super) async fn caught_up(write: &mut Option<Box<LargeWrite>>) {
             .map_or(Stage::AwaitsEarlierWrites, |()| Stage::CaughtUp);
         return;
     }
+    if let Some(write) = write
+        && let Stage::AwaitsMemory(due) = write.stage
+    {
+        return tokio::time::sleep_until(due).await;
+    }
     std::future::pending::<()>().await;
+}
+
+impl LargeWrite {
+    pub(super) fn bytes(&self) -> usize {
+        self.received.bytes
+    }
 }
 
 impl Connection {
@@ -68,13 +84,22 @@ impl Connection {
         Some(found)
     }
 
-    pub(super) fn hold_large_write(&mut self, received: Received, op: OpCode, action: Action) {
+    pub(super) fn hold_large_write(
+        &mut self,
+        received: Received,
+        op: OpCode,
+        action: Action,
+        is_afforded: bool,
+    ) {
         let consensus = &self.shared.server.consensus;
         self.large_write = Some(Box::new(LargeWrite {
             received,
             op,
             command: consensus.new_command(self.outbox.number(), self.sequence, action),
-            stage: Stage::Unchecked,
+            stage: match is_afforded {
+                true => Stage::Unchecked,
+                false => Stage::AwaitsMemory(Instant::now()),
+            },
         }));
     }
 
@@ -85,6 +110,21 @@ impl Connection {
     ) -> Result<(), Disconnect> {
         let server = Arc::clone(&self.shared.server);
         let must_wait = match write.stage {
+            Stage::AwaitsMemory(_)
+                if self.snapshots_afford(&write.command.action, write.bytes()) =>
+            {
+                false
+            }
+            Stage::AwaitsMemory(_) if self.may_await_memory() => {
+                write.stage = Stage::AwaitsMemory(Instant::now() + POLL_INTERVAL);
+                true
+            }
+            Stage::AwaitsMemory(_) => {
+                server.backstop.reject_change();
+                self.core
+                    .refuse(write.received, write.op, ErrorCode::QuotaExceeded);
+                return Ok(());
+            }
             Stage::Unchecked | Stage::CaughtUp => false,
             Stage::AwaitsEarlierWrites => self.outbox.lock().pending.has_writes(),
             Stage::CatchingUp(_) => true,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
 use quorate_protocol::{ErrorCode, Password, SessionId, request};
-use quorate_state::State;
 use quorate_state::internal::Action;
 use tokio::time::Instant;
 
@@ -26,7 +25,6 @@ use crate::replica::outbox::{
     Disconnect, LocalReply, LocalRequest, PendingReply, QUEUE_KEPT, ReplyHandle,
 };
 use crate::serving::inside::OWN_ADDRESS;
-use crate::serving::memory::growth;
 use crate::serving::room::Writes;
 use crate::system::threads;
 
@@ -124,10 +122,12 @@ impl Connection {
                     if self.shared.server.replica.extensions().has_advances() {
                         action.enable_advances();
                     }
+                    let is_afforded = self.snapshots_afford(&action, payload_bytes);
                     if is_write && received.bytes > entry_point(op).replicated_bytes_max
                         || self.forbidden(&action).is_some()
+                        || !is_afforded
                     {
-                        self.hold_large_write(received, op, action);
+                        self.hold_large_write(received, op, action, is_afforded);
                         continue;
                     }
                     self.propose_write(received, op, action, payload_bytes)
@@ -197,31 +197,6 @@ impl Connection {
             Some(Step::Check(routed)) => self.check(routed),
             step => Ok(step.map_or(Next::Wait, Next::Step)),
         }
-    }
-
-    fn has_memory_for(&self, action: &Action, request_bytes: usize) -> bool {
-        let Action::Write {
-            session,
-            identities,
-            write,
-            ..
-        } = action
-        else {
-            return true;
-        };
-        let server = &self.shared.server;
-        if server.backstop.limits_coordination() {
-            let released = |state: &State| growth::released_by(write, state);
-            self.allowance.credit(server.replica.inspect(released));
-        }
-        let bytes = growth::of_write(write, request_bytes, identities);
-        let purpose =
-            |state: &State| growth::purpose_of_write(write, request_bytes, *session, state);
-        let purpose = || server.replica.inspect(purpose);
-        server
-            .backstop
-            .claim_growth(bytes, &self.allowance, purpose)
-            .is_ok()
     }
 
     /// Dispatches, delays or rejects a request, as the limits require.
