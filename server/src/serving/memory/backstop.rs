@@ -85,6 +85,7 @@ impl Allowance {
 pub(crate) struct Backstop {
     data: AtomicI64,
     clients: AtomicI64,
+    watches: AtomicI64,
     coordination: AtomicI64,
     changes: AtomicI64,
     rationed: AtomicI64,
@@ -101,6 +102,7 @@ impl Default for Backstop {
         Self {
             data: i64::MAX.into(),
             clients: i64::MAX.into(),
+            watches: i64::MAX.into(),
             coordination: i64::MAX.into(),
             changes: i64::MAX.into(),
             rationed: 0.into(),
@@ -124,7 +126,7 @@ impl Backstop {
             MemoryClaim::Request(bytes, held) => {
                 let kept = signed(held / KEPT_SHARE).max(self.kept_for_locks());
                 // It passes through a buffer of its connection, which nothing else counts.
-                self.take_for_client(2 * bytes, kept)
+                take_above(&self.clients, 2 * bytes, kept)
             }
             MemoryClaim::Snapshot => !self.limits_changes(),
         };
@@ -186,12 +188,6 @@ impl Backstop {
         LowMemory(MemoryClaim::Snapshot)
     }
 
-    /// Takes `bytes` that are released soon or measured next, if they leave `kept` of the memory for clients.
-    fn take_for_client(&self, bytes: u64, kept: i64) -> bool {
-        self.clients.load(Relaxed).saturating_sub_unsigned(bytes) >= kept
-            && take_above(&self.operations, bytes, kept)
-    }
-
     /// Claims `bytes` for a watch or a stream. `held` returns the size of the connection's watches, and is called only near the limit.
     pub(crate) fn claim_watch(
         &self,
@@ -207,7 +203,7 @@ impl Backstop {
             let before = allowance.0.lock().watch_bytes;
             // Watches that have fired or were removed since.
             allowance.credit(before.saturating_sub(held));
-            self.take_share(&self.clients, bytes, allowance)
+            self.take_share(&self.watches, bytes, allowance)
         };
         allowance.0.lock().watch_bytes = held + if fits { bytes } else { 0 };
         let shortage = LowMemory(MemoryClaim::Client);
@@ -243,13 +239,13 @@ impl Backstop {
 
     /// Returns true if a new ZooKeeper session may open.
     pub(crate) fn admits_session(&self) -> bool {
-        self.count(self.take_for_client(SESSION_BYTES, 0))
+        self.count(take(&self.clients, SESSION_BYTES))
     }
 
     /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`.
     pub(crate) fn admits_restored_watches(&self, held: u64, more: u64) -> bool {
         let is_small = held + more <= SMALL_OPERATION_BYTES;
-        let fits = take_above(&self.clients, more, self.rationed.load(Relaxed));
+        let fits = take_above(&self.watches, more, self.rationed.load(Relaxed));
         self.count(fits || is_small && take(&self.operations, more))
     }
 
@@ -273,7 +269,7 @@ impl Backstop {
 
     /// Returns true if new watches count against their connection's [`Allowance`].
     pub(crate) fn limits_watches(&self) -> bool {
-        self.clients.load(Relaxed) < self.rationed.load(Relaxed)
+        self.watches.load(Relaxed) < self.rationed.load(Relaxed)
     }
 
     /// Returns true if writes for coordination count against their connection's [`Allowance`].
@@ -306,7 +302,7 @@ impl Backstop {
     pub(super) fn set(&self, headroom: Headroom, rationed: i64) {
         self.data.store(headroom.data, Relaxed);
         self.capacity.store(headroom.capacity, Relaxed);
-        self.clients.store(headroom.clients, Relaxed);
+        self.watches.store(headroom.watches, Relaxed);
         self.changes.store(headroom.changes, Relaxed);
         self.coordination.store(headroom.coordination, Relaxed);
         self.rationed.store(rationed, Relaxed);
@@ -315,6 +311,7 @@ impl Backstop {
 
     /// Forgets what requests have claimed, because they release it soon. That must happen even if a measurement fails.
     pub(super) fn renew_transient(&self, headroom: Headroom) {
+        self.clients.store(headroom.clients, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
         self.connections.store(headroom.applying, Relaxed);
     }
@@ -346,7 +343,7 @@ mod tests {
         backstop.set(
             Headroom {
                 data: 1_000,
-                clients: 1_000,
+                watches: 1_000,
                 operations: 1_000,
                 ..Headroom::UNLIMITED
             },
@@ -374,7 +371,7 @@ mod tests {
                 clients: left,
                 coordination: left,
                 changes: left,
-                operations: left,
+                watches: left,
                 ..Headroom::UNLIMITED
             },
             1_000_000,

@@ -38,8 +38,9 @@ pub(super) struct Headroom {
     pub(super) data: i64,
     /// `data`, with the memory that defragmentation can still gain.
     pub(super) capacity: i64,
-    /// For watches and sessions. The next one differs from it only through the peers' memory.
+    /// For new sessions and concurrent requests. The next two differ from it only through the peers' memory.
     pub(super) clients: i64,
+    pub(super) watches: i64,
     pub(super) coordination: i64,
     /// For the data that is written during a snapshot, and otherwise unlimited.
     pub(super) changes: i64,
@@ -53,6 +54,7 @@ impl Headroom {
         data: i64::MAX,
         capacity: i64::MAX,
         clients: i64::MAX,
+        watches: i64::MAX,
         coordination: i64::MAX,
         changes: i64::MAX,
         operations: i64::MAX,
@@ -70,7 +72,7 @@ impl Reading {
         signed(reserve_bytes(self.limit))
     }
 
-    /// The last part of the headroom for clients, coordination and changes, of which each connection gets only an allowance.
+    /// The last part of the headroom for watches, coordination and changes, of which each connection gets only an allowance.
     pub(super) fn rationed(self) -> i64 {
         self.reserve() / 4
     }
@@ -93,6 +95,7 @@ impl Reading {
             data: steady(capacity, last.data).min(coordination),
             capacity,
             clients: coordination,
+            watches: coordination,
             coordination,
             changes: self
                 .snapshot_bytes
@@ -208,7 +211,7 @@ mod tests {
         for (lost, used) in [760, 810, 860, 910, 960].into_iter().enumerate() {
             let reading = reading(used, 0);
             let it = reading.headroom(Headroom::UNLIMITED);
-            let unrationed = it.clients - reading.rationed();
+            let unrationed = it.watches - reading.rationed();
             let uses = [it.data, unrationed, it.coordination, it.applying];
             let expected = [0, 1, 2, 3].map(|rank| rank < lost);
             assert_eq!(uses.map(|it| it < 0), expected, "{used}");
@@ -232,7 +235,7 @@ mod tests {
     #[test]
     fn nothing_that_lasts_takes_the_memory_for_deletes() {
         let headroom = reading(551, 350).headroom(Headroom::UNLIMITED);
-        assert!(headroom.clients < 0 && headroom.coordination < 0);
+        assert!(headroom.watches < 0 && headroom.coordination < 0);
         let headroom = reading(550, 350).headroom(Headroom::UNLIMITED);
         assert!(headroom.operations >= 350 << 20 && headroom.applying > 350 << 20);
     }

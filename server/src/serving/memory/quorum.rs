@@ -94,7 +94,7 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
             changes: changes.fold(own.changes, i64::min),
             data: own.data.min(room(|it| it.data_max)),
             capacity,
-            clients: own.clients.max(of_peers),
+            watches: own.watches.max(of_peers),
             coordination: own
                 .coordination
                 .min(room(|it| it.coordination_max).max(of_all))
@@ -188,13 +188,13 @@ mod tests {
     #[test]
     fn a_server_that_its_peers_have_filled_still_grants_locks() {
         let own = Headroom {
-            clients: -10,
+            watches: -10,
             coordination: -10,
             ..Headroom::UNLIMITED
         };
         let room = |reports: &[_]| {
             let shared = peers(reports).limit(own, 100, 25);
-            (shared.clients, shared.coordination)
+            (shared.watches, shared.coordination)
         };
         assert_eq!(room(&[peer(0), peer(0)]), (24, 24));
         assert_eq!(room(&[peer(0), peer(-45)]), (5, 5));
