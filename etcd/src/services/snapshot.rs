@@ -51,9 +51,16 @@ pub(super) async fn snapshot(
     let view = call.look(|store| Ok(store.view()))?;
     // In a task, because this call does not run while its client does not read.
     let (sender, mut chunks) = mpsc::channel(1);
+    let peer = Arc::clone(&call.peer);
     let producer = AbortOnDropHandle::new(tasks::spawn(async move {
         let _permit = permit;
-        produce(view, sender).await
+        tokio::select! {
+            produced = produce(view, sender) => produced,
+            () = peer.client.until_download_keeps_too_much() => Err(io::Error::other(
+                "this server is close to its memory limit, and needs the memory of the values that were compacted during \
+                 the download: save the snapshot over a faster link, or add memory",
+            )),
+        }
     }));
     while let Some(chunk) = chunks.recv().await {
         streams.send(chunk).await?;

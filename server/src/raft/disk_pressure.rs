@@ -52,13 +52,13 @@ fn missing_bytes(free: u64, headroom: u64, is_full: bool, last: Option<Deletion>
 /// Returns the log between two snapshots for which `kept` of them fit, with the log after each. `spare` is the space that is free
 /// or holds the log, less the headroom.
 ///
-/// A snapshot is never due early unless it fits, and replaces more log than it takes itself, even at half of this threshold.
+/// A snapshot is never due early unless it fits, and replaces more log than it takes itself.
 fn log_bytes_max(spare: u64, free: u64, kept: usize, (snapshot, segment): (u64, u64)) -> u64 {
     match free >= snapshot {
         // The log is freed in whole segments.
         true => (spare / kept.max(1) as u64)
             .max(segment / 4)
-            .max(2 * snapshot),
+            .max(snapshot / 4 * 5),
         false => u64::MAX,
     }
 }
@@ -87,7 +87,8 @@ impl Compaction {
             let segment_bytes = self.log.segment_bytes();
             let usable = free.saturating_add(self.log.bytes_on_disk());
             let sizes = (self.replica.inspect(snapshot_bytes_max), segment_bytes);
-            let bytes_max = log_bytes_max(usable.saturating_sub(headroom), free, kept, sizes);
+            let spare = self.progress.scaled(usable.saturating_sub(headroom));
+            let bytes_max = log_bytes_max(spare, free, kept, sizes);
             self.progress.set_disk_bytes_max(bytes_max);
             if !self.snapshots.has_retention() {
                 continue;
@@ -157,7 +158,7 @@ mod tests {
         let threshold = |spare, free, snapshot| log_bytes_max(spare, free, 3, (snapshot, 64));
         assert_eq!(threshold(120, 300, 1), 40);
         assert_eq!(threshold(0, 100, 1), 16);
-        assert_eq!(threshold(120, 300, 100), 200);
+        assert_eq!(threshold(120, 300, 100), 125);
         assert_eq!(threshold(0, 99, 100), u64::MAX);
     }
 

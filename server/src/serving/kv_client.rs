@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::Id;
+use quorate_state::State;
 use quorate_state::kv::{Answer, Caller, Op, Request};
 
 use super::kv::KvError;
@@ -161,6 +162,23 @@ impl KvClient {
             waited += POLL_INTERVAL;
         }
         Ok(())
+    }
+
+    /// Resolves when writes are refused, and much of the data that a download still refers to may have been compacted since this
+    /// call. The client sets the pace of a download, so writes cannot wait for it. Cancel safe.
+    #[doc(hidden)]
+    pub async fn until_download_keeps_too_much(&self) {
+        let (server, backstop) = (&self.server, &self.server.backstop);
+        let before = server.replica.inspect(State::freed_bytes);
+        let freed = || {
+            server
+                .replica
+                .inspect(State::freed_bytes)
+                .saturating_sub(before)
+        };
+        while !backstop.rejects_growth() || freed() <= backstop.kept_for_locks().unsigned_abs() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     fn purpose_of(&self, request: &Request, bytes: u64) -> growth::Purpose {

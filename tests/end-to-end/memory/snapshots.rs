@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use quorate_tests::client::{PERSISTENT, create, delete_record, set_data};
 use quorate_tests::disk::SmallDisk;
-use quorate_tests::this_test::until;
+use quorate_tests::this_test::{assert_has, until};
 
 use super::contained::{Contained, LIMIT_BYTES, REFUSED, commit, flood};
 use super::*;
@@ -69,6 +69,32 @@ fn a_nearly_full_server_survives_overwrites_during_slow_snapshots() {
     let mut scene = Contained::start(&[LIMIT_BYTES], &[("snapCount", "2000")]);
     overwrite_during_snapshots(&scene, 1);
     scene.ensemble.check_running().unwrap();
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn a_stalled_download_of_a_snapshot_ends_before_it_keeps_a_server_from_writing() {
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let (client, reader, runtime) = (scene.etcd(1), scene.etcd(1), &scene.runtime);
+    let overwrite_all = || {
+        for number in 0..130 {
+            let request = put(number, 8, 500_000);
+            let written = until(|| runtime.block_on(client.call::<Acknowledgement>(PUT, &request)));
+            let (revision, physical) = (written.header.unwrap().revision, true);
+            let compact = CompactionRequest { revision, physical };
+            let compacted = client.call::<Acknowledgement>(COMPACT, &compact);
+            runtime.block_on(compacted).unwrap();
+        }
+    };
+    overwrite_all();
+    let request = Empty {};
+    let download =
+        reader.stream::<SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", &request);
+    let mut download = runtime.block_on(download).unwrap();
+    runtime.block_on(download.next()).unwrap();
+    overwrite_all();
+    let error = std::iter::repeat_with(|| runtime.block_on(download.next())).find_map(Result::err);
+    assert_has(error.unwrap().message(), "memory limit");
 }
 
 #[test]

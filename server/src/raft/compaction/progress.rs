@@ -111,7 +111,7 @@ impl Progress {
     }
 
     /// Scales a threshold for the next routine snapshot.
-    pub(super) fn scaled(&self, threshold: u64) -> u64 {
+    pub(in crate::raft) fn scaled(&self, threshold: u64) -> u64 {
         let scaled = u128::from(threshold) * u128::from(self.percent.load(Relaxed));
         u64::try_from(scaled.div_ceil(100)).unwrap_or(u64::MAX)
     }
@@ -122,7 +122,9 @@ impl Progress {
         self.is_requested.load(Relaxed)
             || self.entries.load(Relaxed) >= self.scaled(self.entries_max)
             || self.bytes.load(Relaxed)
-                >= self.scaled(bytes_max.min(self.disk_bytes_max.load(Relaxed)))
+                >= self
+                    .scaled(bytes_max)
+                    .min(self.disk_bytes_max.load(Relaxed))
     }
 
     /// Resolves only when a routine snapshot is due, so that the caller's timers are not restarted by every write. Cancel safe.
@@ -258,7 +260,7 @@ mod tests {
         progress.restart();
         progress.on_applied(1, 120);
         assert!(!progress.is_due(0));
-        progress.set_disk_bytes_max(200);
+        progress.set_disk_bytes_max(120);
         assert!(progress.is_due(0), "the disk");
     }
 

@@ -211,7 +211,7 @@ impl Backstop {
     }
 
     /// The part of the rationed memory that only allowances and sessions may use.
-    fn kept_for_locks(&self) -> i64 {
+    pub(crate) fn kept_for_locks(&self) -> i64 {
         self.rationed.load(Relaxed) / 2
     }
 

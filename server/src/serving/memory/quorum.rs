@@ -1,7 +1,7 @@
 //! What the memory of a server's peers means for it. Synchronous, without I/O or clocks.
 //!
-//! Every server applies every write, so growth needs room on a quorum of the voters. A silent voter counts with what it last
-//! reported. One that has never responded counts as the smallest of the other peers.
+//! Every server applies every write, so growth needs room on a quorum of the voters. A silent voter counts with two thirds of
+//! what it last reported, because it has not measured the allocator's overhead for the data since. One that has never responded counts as the smallest of the other peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,15 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
 
     /// Returns the largest size that a quorum can hold, with this server as one that can, or without it.
     fn size_max(&self, of: fn(&MemoryReport) -> i64, with_own: bool) -> Option<i64> {
-        let reported = |voter: &u64| Some(of(&self.reports.get(voter)?.report));
+        let reported = |voter: &u64| {
+            let known = self.reports.get(voter)?;
+            let size = of(&known.report);
+            Some(if known.is_recent {
+                size
+            } else {
+                size.min(size / 3 * 2)
+            })
+        };
         let smallest = self.voters.iter().filter_map(reported).min();
         let size_of = |voter: &u64| reported(voter).or(smallest).unwrap_or(i64::MAX);
         let fits = |size: &i64| {
@@ -176,6 +184,7 @@ mod tests {
         assert_eq!(room(&[peer(-5), peer(900)], 100), 500);
         assert_eq!(room(&[peer(-5), fell_silent(peer(-5))], 100), -5);
         assert_eq!(room(&[peer(-5), fell_silent(peer(900))], 100), 500);
+        assert_eq!(room(&[peer(-5), fell_silent(peer(20))], 100), -5);
         assert_eq!(room(&[peer(900), fell_silent(stopped())], 100), 500);
         assert_eq!(room(&[peer(-5), SILENT], 100), -5);
         assert_eq!(room(&[peer(900), SILENT], 100), 500);
