@@ -31,15 +31,18 @@ fn sockets_count_against_the_limit_and_memory_high_refuses_no_start() {
     scene.take_locks(1);
     drop(readers);
 
-    // Too close to the data for a server that took it for a hard limit.
-    let used = scene.cgroups[0].charged_bytes("anon");
+    // The kernel all but stops a process beyond `memory.high`, so the limit is raised once the server has passed it.
     scene.ensemble.kill(1);
-    scene.cgroups[0].set_high(count * 100_000 + 8 * MIB);
-    say(&format!(
-        "restarting with {} of {used} bytes",
-        count * 100_000 + 8 * MIB
-    ));
-    scene.restart(1);
+    let high = anon / 2;
+    scene.cgroups[0].set_high(high);
+    scene.ensemble.spawn(1).unwrap();
+    until(|| {
+        scene.ensemble.check_running().unwrap();
+        let bytes = scene.cgroups[0].charged_bytes("anon");
+        (bytes > high - 3 * MIB).then_some(()).ok_or(bytes)
+    });
+    scene.cgroups[0].set_high(LIMIT_BYTES);
+    scene.ensemble.wait_until_all_serve().unwrap();
     delete_all(&mut scene.session(1), "/data", 0..count);
     scene.until_metric(1, "quorate_memory_headroom_bytes", |bytes| bytes > 32 * MIB);
     scene.take_locks(1);
