@@ -441,6 +441,16 @@ fn a_leader_that_leaves_prefers_fit_successors_and_tries_a_tie_breaker_last() {
 }
 
 #[test]
+fn a_leader_that_leaves_tries_a_successor_that_is_short_of_memory_last() {
+    let mut reports = ensemble(&[1, 0, 5]);
+    reports.of(3).memory = Some(super::vitals::MemoryReport {
+        is_short: true,
+        ..Default::default()
+    });
+    assert!(reports.successor_rank(2) > reports.successor_rank(3));
+}
+
+#[test]
 fn a_leader_that_leaves_passes_over_a_successor_whose_links_drop_large_packets() {
     let mut reports = ensemble(&[1; 3]);
     reports.fail_tests(3, 1, FAILED_TESTS_MIN);

@@ -21,7 +21,10 @@ const URGENT_REST: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Defragmenter {
-    /// [`State::freed_bytes`] when the last pass began.
+    /// The gaps that all snapshots have left. The state does not count overwritten values as freed, because new ones usually
+    /// take their place.
+    pub(crate) left_by_snapshots: u64,
+    /// The sum of that and [`State::freed_bytes`] when the last pass began.
     freed_before: u64,
     /// When the last pass ended, and how long its steps took.
     last_pass: Option<(Instant, Duration)>,
@@ -61,6 +64,7 @@ impl Defragmenter {
         }
         let sizes = |state: &State| (state.footprint().stored_bytes, state.freed_bytes());
         let (stored, freed) = replica.inspect(sizes);
+        let freed = freed + self.left_by_snapshots;
         // The count begins again when a snapshot replaces the state.
         let freed_since = freed.checked_sub(self.freed_before).unwrap_or(freed);
         if !is_due(memory, stored, freed_since, is_urgent) {

@@ -87,6 +87,7 @@ impl Monitor<'_> {
             used,
             footprint,
             snapshot_bytes: snapshots.update(used, footprint.stored_bytes, has_view),
+            left_by_snapshots: snapshots.left_bytes,
         })
     }
 
@@ -279,6 +280,7 @@ impl Monitor<'_> {
             let Some((reading, own)) = *latest.borrow_and_update() else {
                 continue;
             };
+            defragmenter.left_by_snapshots = reading.left_by_snapshots;
             let memory = (reading.used, reading.limit);
             let is_urgent = own.data < reading.reserve() / 8;
             defragmenter

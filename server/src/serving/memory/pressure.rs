@@ -30,6 +30,8 @@ pub(super) struct Reading {
     pub(super) footprint: Footprint,
     /// The part of `used` that a snapshot or backup in progress has added.
     pub(super) snapshot_bytes: Option<u64>,
+    /// See [`SnapshotCost::left_bytes`].
+    pub(super) left_by_snapshots: u64,
 }
 
 /// What is left for each use, in bytes. It is negative beyond the threshold.
@@ -114,17 +116,23 @@ impl Reading {
 pub(super) struct SnapshotCost {
     /// What the process used beside its data before.
     overhead: Option<i64>,
+    had_view: bool,
+    /// The sum of what finished snapshots have not returned. The old values of large znodes leave gaps between the others.
+    pub(super) left_bytes: u64,
 }
 
 impl SnapshotCost {
     pub(super) fn update(&mut self, used: u64, stored: u64, has_view: bool) -> Option<u64> {
         let overhead = signed(used) - signed(stored);
+        let before = *self.overhead.get_or_insert(overhead);
+        let added = (overhead - before).max(0).unsigned_abs();
+        if std::mem::replace(&mut self.had_view, has_view) && !has_view {
+            self.left_bytes += added;
+        }
         if !has_view {
             self.overhead = Some(overhead);
-            return None;
         }
-        let before = *self.overhead.get_or_insert(overhead);
-        Some((overhead - before).max(0).unsigned_abs())
+        has_view.then_some(added)
     }
 }
 
@@ -203,6 +211,7 @@ mod tests {
             used: used << 20,
             footprint,
             snapshot_bytes: None,
+            left_by_snapshots: 0,
         }
     }
 
@@ -230,6 +239,10 @@ mod tests {
         });
         let expected = [[45, 95, 20], [-5, 45, 20], [-55, -5, 20], [-85, -35, -10]];
         assert_eq!(rooms, expected);
+        for used in [810, 850] {
+            assert_eq!(cost.update(used << 20, 700 << 20, false), None);
+            assert_eq!(cost.left_bytes, 30 << 20);
+        }
     }
 
     #[test]
