@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::Id;
 use quorate_state::State;
-use quorate_state::kv::{Answer, Caller, Op, Request};
+use quorate_state::kv::{Answer, Caller, Op, Request, Store};
 
 use super::kv::KvError;
 use super::memory::{Allowance, LowMemory, MemoryClaim, POLL_INTERVAL, growth};
@@ -169,14 +169,15 @@ impl KvClient {
     #[doc(hidden)]
     pub async fn until_download_keeps_too_much(&self) {
         let (server, backstop) = (&self.server, &self.server.backstop);
-        let before = server.replica.inspect(State::freed_bytes);
-        let freed = || {
-            server
-                .replica
-                .inspect(State::freed_bytes)
-                .saturating_sub(before)
+        let look = |state: &State| (state.kv().map(Store::compacted), state.freed_bytes());
+        let (compacted_before, freed_before) = server.replica.inspect(look);
+        // Only a compaction frees what the download refers to. The count also includes znodes.
+        let has_freed_much = || {
+            let (compacted, freed) = server.replica.inspect(look);
+            compacted != compacted_before
+                && freed.saturating_sub(freed_before) > backstop.kept_for_locks().unsigned_abs()
         };
-        while !backstop.rejects_growth() || freed() <= backstop.kept_for_locks().unsigned_abs() {
+        while !(backstop.rejects_growth() && has_freed_much()) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

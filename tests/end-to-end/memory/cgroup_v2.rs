@@ -31,7 +31,8 @@ fn sockets_count_against_the_limit_and_memory_high_refuses_no_start() {
     scene.take_locks(1);
     drop(readers);
 
-    // The kernel all but stops a process beyond `memory.high`, so the limit is raised once the server has passed it.
+    // The kernel all but stops a process beyond `memory.high`, so the limit is raised once the server has reached it.
+    // A server that took it for a hard limit would exit 6 MiB below it.
     scene.ensemble.kill(1);
     let high = anon / 2;
     scene.cgroups[0].set_high(high);
@@ -39,7 +40,7 @@ fn sockets_count_against_the_limit_and_memory_high_refuses_no_start() {
     until(|| {
         scene.ensemble.check_running().unwrap();
         let bytes = scene.cgroups[0].charged_bytes("anon");
-        (bytes > high - 3 * MIB).then_some(()).ok_or(bytes)
+        (bytes > high - 5 * MIB).then_some(()).ok_or(bytes)
     });
     scene.cgroups[0].set_high(LIMIT_BYTES);
     scene.ensemble.wait_until_all_serve().unwrap();

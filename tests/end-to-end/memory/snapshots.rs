@@ -2,13 +2,16 @@
 
 use std::path::PathBuf;
 
-use quorate_tests::client::{PERSISTENT, create, delete_record, set_data};
+use quorate_tests::client::{
+    EPHEMERAL, PERSISTENT, SEQUENTIAL, create, delete, delete_record, set_data,
+};
 use quorate_tests::disk::SmallDisk;
 use quorate_tests::this_test::{assert_has, until};
 
 use super::contained::{Contained, LIMIT_BYTES, REFUSED, commit, flood};
 use super::*;
 
+const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 /// Small enough to share its chunk with other znodes.
 const VALUE_BYTES: usize = 3_000;
 
@@ -54,7 +57,7 @@ pub(super) fn overwrite_during_snapshots(scene: &Contained, id: u64) {
                 assert!(replies.iter().all(|it| [0, REFUSED].contains(&it.code())));
                 let small = other.ask(&create("/small", b"data", PERSISTENT));
                 assert_eq!(small.code(), 0);
-                other.ask(&quorate_tests::client::delete("/small", -1));
+                other.ask(&delete("/small", -1));
                 (newest(id) > before).then_some(()).ok_or("no snapshot")
             });
         }
@@ -88,13 +91,35 @@ fn a_stalled_download_of_a_snapshot_ends_before_it_keeps_a_server_from_writing()
     };
     overwrite_all();
     let request = Empty {};
-    let download =
-        reader.stream::<SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", &request);
+    let download = reader.stream::<SnapshotResponse>(SNAPSHOT, &request);
     let mut download = runtime.block_on(download).unwrap();
     runtime.block_on(download.next()).unwrap();
     overwrite_all();
     let error = std::iter::repeat_with(|| runtime.block_on(download.next())).find_map(Result::err);
     assert_has(error.unwrap().message(), "memory limit");
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn deleted_znodes_do_not_end_the_download_of_a_snapshot_from_a_full_server() {
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let (client, reader, runtime) = (scene.etcd(1), scene.etcd(1), &scene.runtime);
+    let mut session = scene.session(1);
+    let write = |n| runtime.block_on(client.call::<Acknowledgement>(PUT, &put(n, 8, 500_000)));
+    (0..).find(|n| write(*n).is_err()).unwrap();
+    // Beyond the threshold, so that the server keeps rejecting writes.
+    for _ in 0..300 {
+        session.ask(&create("/held-", &[0; 15_000], EPHEMERAL | SEQUENTIAL));
+    }
+    let download = reader.stream::<SnapshotResponse>(SNAPSHOT, &Empty {});
+    let mut download = runtime.block_on(download).unwrap();
+    let mut next = || runtime.block_on(download.next()).unwrap();
+    next();
+    for _ in 0..600 {
+        session.ask(&create("/lock", &[0; 15_000], EPHEMERAL));
+        session.ask(&delete("/lock", -1));
+    }
+    while next().remaining_bytes > 0 {}
 }
 
 #[test]
