@@ -2,10 +2,12 @@
 
 use std::ops::Range;
 
-use quorate_tests::client::{PERSISTENT, create, delete_record, exists, set_record};
+use quorate_tests::client::{PERSISTENT, create, create_record, delete_record, exists, set_record};
 use quorate_tests::this_test::{assert_has, until};
 
-use super::contained::{BATCH_BYTES, Contained, LIMIT_BYTES, batch_len, commit, flood, store};
+use super::contained::{
+    BATCH_BYTES, Contained, LIMIT_BYTES, REFUSED, batch_len, commit, flood, store,
+};
 use super::snapshots::{delete_all, snapshots_of};
 use super::*;
 use crate::ensemble::scene::wait_for_line;
@@ -168,4 +170,18 @@ fn a_full_server_accepts_the_writes_that_precede_deletes_and_compactions() {
         MultiOp::SetData(set_record("/count", b"1000", -1)),
     ];
     assert_eq!(commit(&mut session, ops).unwrap(), 0);
+
+    // Deleting one znode three times makes no room for a second copy of it.
+    let delete = || MultiOp::Delete(delete_record("/data1", -1));
+    let create = |path, bytes| MultiOp::Create(create_record(path, &vec![1; bytes], PERSISTENT));
+    let ops = vec![
+        delete(),
+        create("/data1", 0),
+        delete(),
+        create("/data1", 0),
+        delete(),
+        create("/data1", VALUE_BYTES),
+        create("/copy", VALUE_BYTES),
+    ];
+    assert_eq!(commit(&mut session, ops).unwrap(), REFUSED);
 }

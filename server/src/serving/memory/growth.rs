@@ -1,6 +1,8 @@
 //! How much a write may add to the stored data. The backstop never refuses a write that adds nothing, and lets
 //! coordination use a part of the reserve.
 
+use std::collections::BTreeSet;
+
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
@@ -149,8 +151,10 @@ pub(crate) fn released_by(write: &Write, state: &State) -> u64 {
         let fixed = OPERATION_BYTES + OPERATION_BYTES / 2 + delete.path.len() as u64;
         stat.map_or(0, |it| fixed + u64::from(it.data_length.unsigned_abs()))
     };
+    // A transaction may create a znode again and delete it twice, but the present data is released only once.
+    let mut deleted = BTreeSet::new();
     let of_op = |op: &MultiOp| match op {
-        MultiOp::Delete(it) => of_delete(it),
+        MultiOp::Delete(it) if deleted.insert(it.path.clone()) => of_delete(it),
         _ => 0,
     };
     match write {
