@@ -102,7 +102,7 @@ fuzz target seconds="60":
 fuzz-all *arguments:
     cargo run -p quorate-fuzz-targets --bin campaign -- --build {{arguments}}
 
-# Build all packages, or those named (deb, archive, image, wheel, maven), in target/release-files
+# Build all packages, or those named (deb, archive, image, wheel, maven, python, go, java, chart), in target/release-files
 release *kinds:
     packaging/release {{kinds}}
 

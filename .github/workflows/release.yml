@@ -42,14 +42,18 @@ jobs:
         run: |
           package=$(cargo pkgid --package quorate-cli)
           test "v${package##*@}" = "$GITHUB_REF_NAME"
-      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev iproute2 python3-venv maven default-jdk-headless
-      - run: packaging/release
+      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev iproute2 strace python3-venv maven default-jdk-headless
+      # The libraries and the chart suit every processor, so only the job that checks them builds them.
+      - run: packaging/release deb archive image wheel maven
+      - if: runner.arch == 'X64'
+        run: packaging/release python go java chart
       - if: runner.arch == 'X64'
         run: .ci/release-check
       - name: Try the artifacts
         if: runner.arch != 'X64'
         run: |
           .ci/smoke target/dist/quorate
+          packaging/try-name-services target/aarch64-unknown-linux-gnu/dist/quorate
           packaging/try-image target/release-files/*-image.tar
           packaging/try-embedded target/release-files "${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4

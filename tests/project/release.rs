@@ -51,6 +51,8 @@ fn whatever_names_the_version_names_this_one() {
         ("docs/install.md", "quorate:"),
         ("docs/install.md", "quorate_server-"),
         ("docs/install.md", "quorate-server-"),
+        ("docs/install.md", "quorate_locks-"),
+        ("docs/install.md", "quorate-locks-"),
         ("sdk/python/pyproject.toml", "version = \""),
         ("docs/recipes/java.md", "<version>"),
         ("docs/coming-from-zookeeper.md", "-quorate-"),

@@ -1,12 +1,11 @@
 """The files of the release, and the other ways to install it."""
 
+import gzip
 import json
 import platform
 import re
 import shutil
-import tarfile
 import tomllib
-import zipfile
 
 import artifacts
 import builds
@@ -15,6 +14,10 @@ from commands import ROOT
 
 MANIFEST = (ROOT / "Cargo.toml").read_text()
 VERSION = tomllib.loads(MANIFEST)["workspace"]["package"]["version"]
+IMAGE = "*-image.tar"
+# The files that contain the binary, and its directory in each.
+DYNAMIC = {f"*-{platform.machine()}-linux.tar.gz": "quorate-*/bin", "*.deb": "usr/bin"}
+STATIC = {"quorate_server-*.whl": "*.data/scripts", "quorate-server-*.jar": "io/quorate/server/*", IMAGE: "bin"}
 
 
 @pytest.fixture
@@ -34,22 +37,42 @@ def commit(run):
     return run.output("git rev-parse HEAD")
 
 
-def test_one_build(run, files, tmp_path):
+@pytest.fixture
+def unpack(run, files, tmp_path):
+    """A function that extracts the one file that matches a pattern, and returns the directory."""
+
+    def extract(pattern):
+        file = artifacts.find(files, pattern)
+        directory = tmp_path / file.name
+        directory.mkdir()
+        if file.suffix == ".deb":
+            run("dpkg-deb --extract", file, directory)
+        elif file.suffix in (".whl", ".jar"):
+            shutil.unpack_archive(file, directory, "zip")
+        else:
+            run("tar --extract --directory", directory, "--file", file)
+        if pattern == IMAGE:
+            [layer] = json.loads((directory / "manifest.json").read_text())[0]["Layers"]
+            run("tar --extract --directory", directory, "--file", directory / layer)
+        return directory
+
+    return extract
+
+
+def binary_in(unpack, pattern):
+    [binary] = unpack(pattern).glob(f"{(DYNAMIC | STATIC)[pattern]}/quorate")
+    binary.chmod(0o755)
+    return binary
+
+
+def text_of(directory, pattern):
+    [file] = directory.rglob(pattern)
+    return gzip.decompress(file.read_bytes()).decode() if file.suffix == ".gz" else file.read_text()
+
+
+def test_one_build(run, unpack):
     """Every file has an optimized binary of the same commit, although `just release` can rebuild single files."""
-    run("tar --extract --directory", tmp_path, "--file", artifacts.find(files, f"*-{platform.machine()}-linux.tar.gz"))
-    run("dpkg-deb --extract", artifacts.find(files, "*.deb"), tmp_path / "deb")
-    for kind in ["whl", "jar"]:
-        with zipfile.ZipFile(artifacts.find(files, f"*.{kind}")) as archive:
-            archive.extractall(tmp_path / kind)
-    with tarfile.open(artifacts.find(files, "*-image.tar")) as image:
-        [layer] = json.load(image.extractfile("./manifest.json"))[0]["Layers"]
-        with tarfile.open(fileobj=image.extractfile(f"./{layer}")) as root:
-            root.extract("bin/quorate", tmp_path / "image")
-    versions = set()
-    for pattern in ["quorate-*/bin", "deb/usr/bin", "whl/*.data/scripts", "jar/io/quorate/server/*", "image/bin"]:
-        [binary] = tmp_path.glob(f"{pattern}/quorate")
-        binary.chmod(0o755)
-        versions.add(run.output(binary, "--version"))
+    versions = {run.output(binary_in(unpack, pattern), "--version") for pattern in DYNAMIC | STATIC}
     assert len(versions) == 1
     assert re.fullmatch(rf"quorate {re.escape(VERSION)} \(\w+\)", versions.pop())
 
@@ -59,8 +82,69 @@ def test_debian_package(run, binary, pytestconfig):
 
 
 def test_static_packages(run, files):
-    run("packaging/try-image", artifacts.find(files, "*-image.tar"))
+    run("packaging/try-image", artifacts.find(files, IMAGE))
     run("packaging/try-embedded", files, VERSION)
+
+
+def test_name_services(run, unpack):
+    for pattern in STATIC:
+        run("packaging/try-name-services", binary_in(unpack, pattern))
+
+
+def test_notices(run, unpack):
+    tree = run.output("cargo tree --locked --package quorate-cli --edges normal,no-proc-macro --prefix none")
+    crates = [" ".join(it) for it in re.findall(r"^(?!quorate)(\S+) v(\S+)", tree, re.MULTILINE)]
+    assert crates
+    rust = ["Copyright notices for The Rust Standard Library", "LLVM Exceptions"]
+    # The copyright holders of the C code in mimalloc, zstd and ring.
+    bundled = ["Microsoft Corporation, Daan Leijen", "Meta Platforms", "the fiat-crypto authors"]
+    glibc = ["The GNU C Library is free software", "Version 2.1, February 1999"]
+    for pattern in DYNAMIC | STATIC:
+        notices = text_of(unpack(pattern), "THIRD-PARTY-LICENSES*")
+        expected = crates + rust + bundled + (glibc if pattern in STATIC else ["GNU C Library"])
+        assert [it for it in expected if it not in notices] == [], pattern
+
+
+def test_dockerfile(run, unpack, tmp_path):
+    """Runs the build stage's command with the shipped binary. The directory that it copies must match the image."""
+    binary, context = binary_in(unpack, IMAGE), tmp_path / "context"
+    context.mkdir()
+    for path in ROOT.glob("[!.]*"):
+        if path.name != "target":
+            (context / path.name).symlink_to(path)
+    dockerfile = (ROOT / "Dockerfile").read_text().replace("\\\n", "")
+    [command] = re.findall(r"^RUN (.*)", dockerfile, re.MULTILINE)
+    [copied] = re.findall(r"^COPY --from=build /src/(\S+) /$", dockerfile, re.MULTILINE)
+    run("env --chdir", context, "sh", "-c", command, QUORATE_STATIC_BIN=binary)
+    for name in ["bin/quorate", "LICENSE", "THIRD-PARTY-LICENSES"]:
+        run("cmp", context / copied / name, binary.parents[1] / name)
+    assert (context / copied / "tmp").stat().st_mode & 0o7777 == 0o1777
+
+
+def test_library_contents(unpack):
+    for pattern, readme, code in [
+        ("quorate_locks-*.whl", "METADATA", "_lock.py"),
+        ("quorate_locks-*.tar.gz", "README.md", "_lock.py"),
+        ("quorate-locks-go-*.tar.gz", "README.md", "lock.go"),
+        (f"quorate-locks-{VERSION}.jar", "README.md", "QuorateLockProvider.class"),
+        ("quorate-locks-*-sources.jar", "README.md", "QuorateLockProvider.java"),
+        ("*.tgz", "README.md", "statefulset.yaml"),
+    ]:
+        directory = unpack(pattern)
+        assert text_of(directory, "LICENSE") == (ROOT / "LICENSE").read_text(), pattern
+        assert re.search("^# ", text_of(directory, readme), re.MULTILINE), pattern
+        assert list(directory.rglob(code)), pattern
+
+
+def test_shipped_libraries(run, files):
+    for kind in ["python", "go", "go-git", "java"]:
+        run("packaging/try-libraries", kind, files)
+
+
+def test_shipped_chart(run, files):
+    helm, chart = ROOT / run.output("packaging/helm/fetch") / "helm", artifacts.find(files, "*.tgz")
+    run(helm, "lint", "--strict", chart)
+    assert run.output(helm, "template", "zk", chart) == run.output(helm, "template", "zk", "packaging/helm/quorate")
 
 
 def test_helm_chart(run, binary):
