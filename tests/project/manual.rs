@@ -53,16 +53,38 @@ fn anchor(heading: &str) -> String {
     words.to_lowercase().replace(' ', "-")
 }
 
+/// Returns the targets of a page's links within the repository.
+fn local_links(page: &str) -> impl Iterator<Item = &str> {
+    prose(page)
+        .flat_map(|line| line.split("](").skip(1))
+        .filter_map(|rest| rest.split(')').next())
+        .filter(|link| !link.starts_with("http"))
+}
+
+/// The built book can neither open nor search a source directory.
+#[test]
+fn no_page_of_the_book_links_into_a_source_directory() {
+    let pages = files(".md").unwrap();
+    let mut links = Vec::new();
+    for (page, text) in pages.iter().filter(|(page, _)| page.starts_with("docs")) {
+        // `docs/preprocess.py` replaces such a page with the file that it names.
+        let page = text
+            .split_once("<!-- book-source: ")
+            .and_then(|(_, rest)| rest.split_once(" -->"))
+            .map_or(page.as_path(), |(source, _)| Path::new(source));
+        links.extend(local_links(&pages[page]).map(|link| (page, link)));
+    }
+    assert!(links.len() > 50, "{} links", links.len());
+    links.retain(|(_, link)| link.split(['/', '#']).any(|part| part == "src"));
+    assert!(links.is_empty(), "move these facts into docs/: {links:#?}");
+}
+
 #[test]
 fn every_link_leads_somewhere() {
     let pages = files(".md").unwrap();
     let mut links = 0;
     for (page, text) in &pages {
-        for link in prose(text).flat_map(|line| line.split("](").skip(1)) {
-            let link = link.split(')').next().unwrap_or_default();
-            if link.starts_with("http") {
-                continue;
-            }
+        for link in local_links(text) {
             links += 1;
             let (path, heading) = link.split_once('#').unwrap_or((link, ""));
             let target = match path {
