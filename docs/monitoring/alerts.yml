@@ -1,10 +1,11 @@
 # Prometheus alerting rules. They use ZooKeeper's metric names and also work with Apache ZooKeeper, except for
-# the rules that query quorate_*. The scrape job must be named "zookeeper".
+# the rules that query quorate_*. The scrape job must be named "zookeeper" or "quorate", or have the Helm chart's
+# default name, such as "zk-quorate-metrics". Each job in each Kubernetes namespace is one ensemble.
 groups:
   - name: zookeeper
     rules:
       - alert: ZookeeperServerDown
-        expr: up{job="zookeeper"} == 0
+        expr: up{job=~"zookeeper|quorate|.*quorate.*-metrics"} == 0
         for: 1m
         labels:
           severity: critical
@@ -14,7 +15,7 @@ groups:
 
       - alert: ZookeeperNoLeader
         # A leader adds 1, every other server 0.
-        expr: sum by (job) (clamp_max(leader_uptime{job="zookeeper"}, 1) or 0 * quorum_size{job="zookeeper"}) < 1
+        expr: sum by (namespace, job) (clamp_max(leader_uptime{job=~"zookeeper|quorate|.*quorate.*-metrics"}, 1) or 0 * quorum_size{job=~"zookeeper|quorate|.*quorate.*-metrics"}) < 1
         for: 1m
         labels:
           severity: critical
@@ -23,7 +24,7 @@ groups:
           description: "A majority of the voting servers must be up and connected. Each server's log shows what it is waiting for."
 
       - alert: ZookeeperSeveralLeaders
-        expr: sum by (job) (clamp_max(leader_uptime{job="zookeeper"}, 1) or 0 * quorum_size{job="zookeeper"}) > 1
+        expr: sum by (namespace, job) (clamp_max(leader_uptime{job=~"zookeeper|quorate|.*quorate.*-metrics"}, 1) or 0 * quorum_size{job=~"zookeeper|quorate|.*quorate.*-metrics"}) > 1
         for: 1m
         labels:
           severity: critical
@@ -32,7 +33,7 @@ groups:
           description: "The scraped servers form more than one ensemble. Compare their server.N lines and check the job's targets."
 
       - alert: ZookeeperFollowerBehind
-        expr: synced_followers{job="zookeeper"} - quorum_size{job="zookeeper"} < -1
+        expr: synced_followers{job=~"zookeeper|quorate|.*quorate.*-metrics"} - quorum_size{job=~"zookeeper|quorate|.*quorate.*-metrics"} < -1
         for: 5m
         labels:
           severity: warning
@@ -41,7 +42,7 @@ groups:
           description: "A server is down, partitioned or lagging. The ensemble still serves but tolerates fewer failures. Run quorate health to find the server."
 
       - alert: ZookeeperElections
-        expr: increase(election_time_count{job="zookeeper"}[15m]) > 3
+        expr: increase(election_time_count{job=~"zookeeper|quorate|.*quorate.*-metrics"}[15m]) > 3
         labels:
           severity: warning
         annotations:
@@ -49,7 +50,7 @@ groups:
           description: "Check for disk stalls, network stalls and CPU starvation, which make a leader lose its leadership."
 
       - alert: ZookeeperSlowDisk
-        expr: rate(fsynctime_sum{job="zookeeper"}[5m]) / rate(fsynctime_count{job="zookeeper"}[5m]) > 100
+        expr: rate(fsynctime_sum{job=~"zookeeper|quorate|.*quorate.*-metrics"}[5m]) / rate(fsynctime_count{job=~"zookeeper|quorate|.*quorate.*-metrics"}[5m]) > 100
         for: 5m
         labels:
           severity: warning
@@ -58,7 +59,7 @@ groups:
           description: "Every write waits for an fsync. Put the log (dataLogDir) on a dedicated disk."
 
       - alert: ZookeeperSlowWrites
-        expr: rate(updatelatency_sum{job="zookeeper"}[5m]) / rate(updatelatency_count{job="zookeeper"}[5m]) > 500
+        expr: rate(updatelatency_sum{job=~"zookeeper|quorate|.*quorate.*-metrics"}[5m]) / rate(updatelatency_count{job=~"zookeeper|quorate|.*quorate.*-metrics"}[5m]) > 500
         for: 5m
         labels:
           severity: warning
@@ -67,7 +68,7 @@ groups:
           description: "Check quorate_write_seconds to see which stage is slow."
 
       - alert: ZookeeperDescriptors
-        expr: open_file_descriptor_count{job="zookeeper"} / max_file_descriptor_count{job="zookeeper"} > 0.85
+        expr: open_file_descriptor_count{job=~"zookeeper|quorate|.*quorate.*-metrics"} / max_file_descriptor_count{job=~"zookeeper|quorate|.*quorate.*-metrics"} > 0.85
         for: 5m
         labels:
           severity: warning
@@ -76,7 +77,7 @@ groups:
           description: "Raise LimitNOFILE, or find the client that is opening too many connections."
 
       - alert: ZookeeperConnectionsRejected
-        expr: increase(connection_rejected{job="zookeeper"}[5m]) > 0
+        expr: increase(connection_rejected{job=~"zookeeper|quorate|.*quorate.*-metrics"}[5m]) > 0
         for: 5m
         labels:
           severity: warning
@@ -85,7 +86,7 @@ groups:
           description: "A connection limit was reached: maxClientCnxns (per address) or maxCnxns (in total). Raise it, or find the client that is leaking connections."
 
       - alert: ZookeeperStatesDiffer
-        expr: increase(digest_mismatches_count{job="zookeeper"}[1h]) > 0
+        expr: increase(digest_mismatches_count{job=~"zookeeper|quorate|.*quorate.*-metrics"}[1h]) > 0
         labels:
           severity: critical
         annotations:
@@ -95,7 +96,7 @@ groups:
   - name: quorate
     rules:
       - alert: QuorateNotServing
-        expr: quorate_serving{job="zookeeper"} < 1
+        expr: quorate_serving{job=~"zookeeper|quorate|.*quorate.*-metrics"} < 1
         for: 1m
         labels:
           severity: critical
@@ -104,7 +105,7 @@ groups:
           description: "The server has lost its quorum, is waiting for one, or has a full disk. Its log and the srvr command give the reason."
 
       - alert: QuorateDiskFull
-        expr: quorate_disk_full{job="zookeeper"} > 0
+        expr: quorate_disk_full{job=~"zookeeper|quorate|.*quorate.*-metrics"} > 0
         labels:
           severity: critical
         annotations:
@@ -112,7 +113,7 @@ groups:
           description: "Free some space or enlarge the disk; the server resumes automatically. Meanwhile its clients use other servers that have free space."
 
       - alert: QuorateDiskFillsUp
-        expr: predict_linear(quorate_disk_free_bytes{job="zookeeper"}[6h], 86400) < 0
+        expr: predict_linear(quorate_disk_free_bytes{job=~"zookeeper|quorate|.*quorate.*-metrics"}[6h], 86400) < 0
         for: 1h
         labels:
           severity: warning
@@ -121,7 +122,7 @@ groups:
           description: "This forecast is based on the last 6 hours. Free some space or enlarge the disk."
 
       - alert: QuorateSnapshotsFail
-        expr: increase(snapshot_error_count{job="zookeeper"}[1h]) > 0
+        expr: increase(snapshot_error_count{job=~"zookeeper|quorate|.*quorate.*-metrics"}[1h]) > 0
         labels:
           severity: warning
         annotations:
@@ -129,7 +130,7 @@ groups:
           description: "The disk is probably full. Free some space: the log keeps growing until a snapshot succeeds."
 
       - alert: QuorateArchiveFails
-        expr: increase(quorate_archive_errors_total{job="zookeeper"}[15m]) > 0
+        expr: increase(quorate_archive_errors_total{job=~"zookeeper|quorate|.*quorate.*-metrics"}[15m]) > 0
         labels:
           severity: warning
         annotations:
@@ -137,7 +138,7 @@ groups:
           description: "Check that quorate.archiveDir is mounted and has space. The archive gets a gap once the server purges its log."
 
       - alert: QuorateArchiveGap
-        expr: delta(quorate_archive_gaps{job="zookeeper"}[1h]) > 0
+        expr: delta(quorate_archive_gaps{job=~"zookeeper|quorate|.*quorate.*-metrics"}[1h]) > 0
         labels:
           severity: warning
         annotations:
@@ -145,7 +146,7 @@ groups:
           description: "Moments in the gap cannot be restored from it. Run quorate snapshot verify on the archive, and raise quorate.historyHours."
 
       - alert: QuorateBackupOverdue
-        expr: time() - quorate_backup_last_success_seconds{job="zookeeper"} > quorate_backup_interval_seconds{job="zookeeper"}
+        expr: time() - quorate_backup_last_success_seconds{job=~"zookeeper|quorate|.*quorate.*-metrics"} > quorate_backup_interval_seconds{job=~"zookeeper|quorate|.*quorate.*-metrics"}
         for: 1h
         labels:
           severity: warning
@@ -154,7 +155,7 @@ groups:
           description: "Check the server's log, and that quorate.backupDir is mounted and has space."
 
       - alert: QuorateSessionsNearExpiry
-        expr: rate(quorate_sessions_near_expiry_total{job="zookeeper"}[5m]) > 0.1
+        expr: rate(quorate_sessions_near_expiry_total{job=~"zookeeper|quorate|.*quorate.*-metrics"}[5m]) > 0.1
         for: 10m
         labels:
           severity: warning
@@ -163,7 +164,7 @@ groups:
           description: "Clients are silent for more than two thirds of their session timeout. Check them for garbage collection pauses, or raise the timeout."
 
       - alert: QuorateCertificateExpires
-        expr: time() - quorate_certificate_renewal_due_seconds{job="zookeeper"} > 0
+        expr: time() - quorate_certificate_renewal_due_seconds{job=~"zookeeper|quorate|.*quorate.*-metrics"} > 0
         labels:
           severity: warning
         annotations:
@@ -171,7 +172,7 @@ groups:
           description: "Less than a quarter of its lifetime remains, and less than three weeks. Replace the certificate file; the server reloads it without a restart."
 
       - alert: QuorateReloadFails
-        expr: quorate_reload_failures{job="zookeeper"} > 0
+        expr: quorate_reload_failures{job=~"zookeeper|quorate|.*quorate.*-metrics"} > 0
         for: 5m
         labels:
           severity: warning
@@ -180,7 +181,7 @@ groups:
           description: "The previous contents still apply, and a restart may fail. The server's log and quorate health name the file."
 
       - alert: QuorateDataNearMemoryLimit
-        expr: quorate_stored_bytes{job="zookeeper"} / quorate_stored_capacity_bytes{job="zookeeper"} > 0.8
+        expr: quorate_stored_bytes{job=~"zookeeper|quorate|.*quorate.*-metrics"} / quorate_stored_capacity_bytes{job=~"zookeeper|quorate|.*quorate.*-metrics"} > 0.8
         for: 5m
         labels:
           severity: warning
@@ -189,7 +190,7 @@ groups:
           description: "The server may be killed when it reaches its memory limit. Add memory, delete data, or compact etcd's history."
 
       - alert: QuorateLockFlapping
-        expr: max by (job, directory) (quorate_lock_recent_disruptions{job="zookeeper"}) > 5
+        expr: max by (namespace, job, directory) (quorate_lock_recent_disruptions{job=~"zookeeper|quorate|.*quorate.*-metrics"}) > 5
         labels:
           severity: warning
         annotations:
@@ -197,7 +198,7 @@ groups:
           description: "Run quorate who --history with this path to see the causes."
 
       - alert: QuorateLockHasTwoHolders
-        expr: max by (job, directory) (quorate_lock_conflict{job="zookeeper"}) > 0
+        expr: max by (namespace, job, directory) (quorate_lock_conflict{job=~"zookeeper|quorate|.*quorate.*-metrics"}) > 0
         labels:
           severity: critical
         annotations:
@@ -205,7 +206,7 @@ groups:
           description: "Their libraries do not wait for each other. Run quorate who with this path, and give all clients one naming scheme."
 
       - alert: QuorateSequenceNumbers
-        expr: quorate_sequence_numbers_left{job="zookeeper"} < 200000000
+        expr: quorate_sequence_numbers_left{job=~"zookeeper|quorate|.*quorate.*-metrics"} < 200000000
         labels:
           severity: warning
         annotations:

@@ -59,6 +59,21 @@ tests:
               summary: "b is running but not serving clients"
               description: "The server has lost its quorum, is waiting for one, or has a full disk. Its log and the srvr command give the reason."
 
+  - name: each job in each namespace is one ensemble, and other jobs are ignored
+    interval: 1m
+    input_series:
+      - { series: 'leader_uptime{job="zk-quorate-metrics",namespace="first"}', values: "60000x10" }
+      - { series: 'leader_uptime{job="zk-quorate-metrics",namespace="second"}', values: "60000x10" }
+      - { series: 'quorum_size{job="zk-quorate-metrics",namespace="leaderless"}', values: "3x10" }
+      - { series: 'quorum_size{job="quorate"}', values: "3x10" }
+      - { series: 'up{job="kube-state-metrics"}', values: "0x10" }
+    promql_expr_test:
+      - eval_time: 5m
+        expr: count by (alertname, job, namespace) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - { labels: '{alertname="ZookeeperNoLeader",job="zk-quorate-metrics",namespace="leaderless"}', value: 1 }
+          - { labels: '{alertname="ZookeeperNoLeader",job="quorate"}', value: 1 }
+
   - name: a full disk is noticed, and one that fills up a day before
     interval: 10m
     input_series:

@@ -1,3 +1,5 @@
+# As a dependency, the chart also accepts `global`, and `enabled` for the parent's `condition`. It reads neither.
+
 # Number of servers. Change it with `helm upgrade`, never with `kubectl scale`, which does not update the list of
 # peers that every server needs.
 replicas: 3
@@ -24,6 +26,7 @@ bootstrap:
       memory: 32Mi
 
 # Additional zoo.cfg keys, such as {maxClientCnxns: 0, tickTime: 2000}. Values must not contain spaces.
+# Nested keys are joined with dots, so `--set config.quorate.historyHours=24` sets quorate.historyHours.
 # Quote integers of 2^53 and more, which Helm would round.
 config: {}
 
@@ -36,7 +39,7 @@ superDigest:
 extraEnv: []
 
 # Additional volumes for the servers, such as a Secret with a keytab and a JAAS file, in the formats of a pod's
-# `volumes` and a container's `volumeMounts`.
+# `volumes` and a container's `volumeMounts`. A mount at /tmp replaces the chart's emptyDir.
 extraVolumes: []
 extraVolumeMounts: []
 
@@ -65,8 +68,8 @@ backup:
   intervalSeconds: 86400
   # The number of backups that each server keeps.
   kept: 7
-  # A ReadWriteMany claim that all pods share. Without one, each pod gets a volume of its own. To add those to an existing
-  # release, first run `kubectl delete statefulset NAME --cascade=orphan`, which leaves the pods running.
+  # A ReadWriteMany claim that all pods share. Without one, each pod gets a volume of its own. Adding those to an existing
+  # release takes more than an upgrade: follow "A claim for each pod" in the guide.
   existingClaim: ""
   size: 8Gi
   # Defaults to the cluster's default StorageClass.
@@ -121,6 +124,9 @@ metrics:
     labels: {}
     # With tls.metrics, additions to the endpoint's tlsConfig, such as `cert` and `keySecret`.
     tlsConfig: {}
+  # Install all supplied alerts for this release, as a PrometheusRule with the ServiceMonitor's labels.
+  prometheusRule:
+    enabled: false
 
 # Allow only the ensemble's own pods to reach the peer port (2888).
 networkPolicy:
@@ -147,6 +153,17 @@ rollout:
   # `helm template`, and when a pod fails during a rollout. Recommended, but it needs Kubernetes 1.30 and permission to
   # create a ValidatingAdmissionPolicy, which is cluster-scoped.
   admissionPolicy: false
+
+# The securityContext of the servers' pods and the bootstrap Job's. On OpenShift, set the three IDs to null. If you change
+# runAsUser for existing volumes, change fsGroup too, so that Kubernetes makes their files accessible.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
 
 # Pod anti-affinity that keeps servers on separate nodes: preferred, required or none.
 antiAffinity: preferred

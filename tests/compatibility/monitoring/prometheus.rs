@@ -92,6 +92,17 @@ fn the_alerts_come_when_they_should() {
     }
 }
 
+/// A packaged chart cannot read files outside its directory.
+#[test]
+fn the_chart_has_a_current_copy_of_the_alerts() {
+    let (original, copy) = (
+        "docs/monitoring/alerts.yml",
+        "packaging/helm/quorate/alerts.yml",
+    );
+    let read = |path: &str| fs::read_to_string(file(path)).unwrap();
+    assert_eq!(read(original), read(copy), "copy {original} to {copy}");
+}
+
 #[test]
 fn whatever_dashboards_and_alerts_ask_has_an_answer() {
     require(&[Need::Prometheus]);

@@ -20,6 +20,7 @@ pub(crate) fn of_the_dashboard() -> Vec<String> {
     let expressions = targets.flatten().map(|target| {
         let expression = target["expr"].as_str().unwrap();
         let expression = expression.replace("$job", "zookeeper");
+        let expression = expression.replace("$namespace", ".*");
         let expression = expression.replace("$instance", ".*");
         expression.replace("$__rate_interval", WINDOW)
     });

@@ -75,10 +75,29 @@ floats: toString would write 1000000 as 1e+06, and integers from 2^53 may alread
 {{- end -}}
 {{- end -}}
 
+{{/*
+Copies a map into another, and joins nested keys with dots: `--set config.a.b=1` gives {a: {b: 1}} for the key a.b.
+Takes a list of the target, a prefix for the keys, and the source.
+*/}}
+{{- define "quorate.flatten" -}}
+{{- $target := first . -}}
+{{- range $name, $value := last . -}}
+{{- $key := print (index $ 1) $name -}}
+{{- if kindIs "map" $value -}}
+{{- include "quorate.flatten" (list $target (print $key ".") $value) -}}
+{{- else if and (hasKey $target $key) (ne (toJson (get $target $key)) (toJson $value)) -}}
+{{- fail (printf "%s has two values, under a dotted key and under nested keys: use the form that `helm get values` shows; with --set, the dotted key is '%s'" $key (replace "." "\\." $key)) -}}
+{{- else -}}
+{{- $_ := set $target $key $value -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* A map as YAML with string values, which Kubernetes requires of labels, annotations and node selectors. */}}
 {{- define "quorate.strings" -}}
 {{- $strings := dict -}}
-{{- range $key, $value := . -}}
+{{- include "quorate.flatten" (list $strings "" .) -}}
+{{- range $key, $value := $strings -}}
 {{- $_ := set $strings $key (ternary $value (include "quorate.text" (list $key $value)) (kindIs "invalid" $value)) -}}
 {{- end -}}
 {{- toYaml $strings -}}
@@ -153,7 +172,12 @@ floats: toString would write 1000000 as 1e+06, and integers from 2^53 may alread
 {{- with (.Values.placement).leaderPriorities -}}
 {{- $_ := set $config "quorate.leaderPriority" (include "quorate.byServer" .) -}}
 {{- end -}}
-{{- range $key, $value := .Values.config -}}
+{{- $given := dict -}}
+{{- include "quorate.flatten" (list $given "" .Values.config) -}}
+{{- range $key, $value := $given -}}
+{{- if hasPrefix "server." $key -}}
+{{- fail (printf "config.%s cannot be set, because the chart lists the servers: set replicas and voters" $key) -}}
+{{- end -}}
 {{- $_ := set $config $key (include "quorate.text" (list (printf "config.%s" $key) $value)) -}}
 {{- end -}}
 {{- $entries := list -}}
@@ -170,39 +194,6 @@ floats: toString would write 1000000 as 1e+06, and integers from 2^53 may alread
 {{- $entries = append $entries (printf "%d:%v" (add1 $ordinal) $value) -}}
 {{- end -}}
 {{- join "," $entries -}}
-{{- end -}}
-
-{{/*
-The voters' pods that make a rollout unsafe, or nothing. With podManagementPolicy Parallel, Kubernetes replaces pods from
-the highest ordinal down, and waits only for those that it has reached. So a pod that is not ready is a risk if a ready
-voter has a higher ordinal. `helm template` sees no pods.
-*/}}
-{{- define "quorate.rolloutBlockers" -}}
-{{- $name := include "quorate.fullname" . -}}
-{{- $down := list -}}
-{{- $blockers := list -}}
-{{- if and .Release.IsUpgrade (ne (toString (.Values.rollout).holdWhileDegraded) "false") -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
-{{- $lines := ((lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-servers" $name)).data).lines | default "" -}}
-{{- range $ordinal := until (int ($running.spec).replicas) -}}
-{{- if not (regexMatch (printf "(?m)^server\\.%d=.*:observer" (add1 $ordinal)) $lines) -}}
-{{- $pod := printf "%s-%d" $name $ordinal -}}
-{{- $found := lookup "v1" "Pod" $.Release.Namespace $pod -}}
-{{- $isReady := false -}}
-{{- range ($found.status).conditions -}}
-{{- if and (eq .type "Ready") (eq .status "True") (not $found.metadata.deletionTimestamp) -}}
-{{- $isReady = true -}}
-{{- end -}}
-{{- end -}}
-{{- if $isReady -}}
-{{- $blockers = $down -}}
-{{- else -}}
-{{- $down = append $down $pod -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- join ", " $blockers -}}
 {{- end -}}
 
 {{- define "quorate.usesTls" -}}
@@ -313,17 +304,26 @@ scheme: HTTPS
 {{- end -}}
 
 {{- define "quorate.image" -}}
-{{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}
+{{ .Values.image.repository }}:{{ include "quorate.text" (list "image.tag" (default .Chart.AppVersion .Values.image.tag)) }}
 {{- end -}}
 
+{{/*
+podSecurityContext without its null fields. After --reuse-values from chart 0.4.0, the defaults of values.yaml are
+missing. A missing ID does not show that, because the user may have removed it; a missing runAsNonRoot does.
+*/}}
 {{- define "quorate.podSecurity" -}}
-runAsNonRoot: true
-runAsUser: 1000
-runAsGroup: 1000
-fsGroup: 1000
-fsGroupChangePolicy: OnRootMismatch
-seccompProfile:
-  type: RuntimeDefault
+{{- $given := .Values.podSecurityContext | default dict -}}
+{{- $context := dict -}}
+{{- if not (hasKey $given "runAsNonRoot") -}}
+{{- $context = dict "runAsNonRoot" true "runAsUser" 1000 "runAsGroup" 1000 "fsGroup" 1000 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- end -}}
+{{- range $key, $value := $given -}}
+{{- $_ := set $context $key $value -}}
+{{- if kindIs "invalid" $value -}}
+{{- $_ := unset $context $key -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $context -}}
 {{- end -}}
 
 {{- define "quorate.containerSecurity" -}}
