@@ -258,3 +258,36 @@ fn a_server_makes_backups_by_itself_and_keeps_the_newest() {
         "nothing unfinished is left"
     );
 }
+
+#[test]
+fn retention_keeps_and_reports_a_manual_backup_in_the_same_directory() {
+    let folder = TempDir::new().expect("a directory");
+    let backups = folder.path().join("backups");
+    fs::create_dir(&backups).expect("a directory");
+    let mut server = Lone::new(folder.path());
+    server.start();
+    wait(async { server.client().await.close().await });
+    server.stop();
+    said(&snapshot("save", &[&server.config(), &backups], &[]), 0);
+    let manual = sound_backups(&backups).pop().expect("a backup");
+
+    let settings = format!(
+        "quorate.backupDir={}\nquorate.backupIntervalMs=1000\nquorate.backupsKept=1\n",
+        backups.display()
+    );
+    let mut server = Lone::of(
+        env!("CARGO_BIN_EXE_quorate").into(),
+        folder.path(),
+        &settings,
+    );
+    server.start();
+    let mut seen = Vec::new();
+    crate::run::until("retention deletes a scheduled backup", || {
+        seen.extend(sound_backups(&backups));
+        seen.iter().any(|it| *it != manual && !it.exists())
+    });
+    server.stop();
+    assert!(manual.exists());
+    let report = said(&quorate(&["check", text(&server.config())]), 0);
+    assert_names(&report, &["quorate.backupsKept", text(&manual)]);
+}

@@ -10,7 +10,7 @@
 mod archive;
 pub(crate) mod current;
 mod manifest;
-mod name;
+pub(crate) mod name;
 mod reader;
 mod save;
 pub(crate) mod schedule;

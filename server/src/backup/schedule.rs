@@ -1,7 +1,7 @@
 //! A running server makes backups of itself, and deletes old ones.
 //!
-//! A backup that fails is logged, and tried again; the server goes on. Only files that this server of
-//! this ensemble has made are ever deleted, and never before a newer one is complete. They are ordered by
+//! A backup that fails is logged, and tried again; the server goes on. Only the scheduled backups of this
+//! server of this ensemble are ever deleted, and never before a newer one is complete. They are ordered by
 //! zxid, as clocks may jump.
 
 use std::fs;
@@ -156,12 +156,17 @@ impl Schedule {
             time_ms: self.clock.wall_ms(),
             force: false,
         };
-        let path = self.folder.join(name::of(identity, options.time_ms));
+        let path = self
+            .folder
+            .join(name::of_scheduled(identity, options.time_ms));
         let made = save(&source, &path, options, &mut |_| match is_stopped() {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         })?;
         self.prune(identity, &made.0);
+        if let Some(kept) = name::describe_unscheduled(identity, &self.folder) {
+            tracing::info!("{kept}");
+        }
         Ok(made)
     }
 
@@ -184,11 +189,11 @@ impl Schedule {
         }
     }
 
-    /// This server's complete backups. What only has such a name is left alone.
+    /// This server's complete scheduled backups. What only has such a name is left alone.
     fn own(&self, identity: Identity) -> Vec<(PathBuf, Manifest)> {
         let mut own = Vec::new();
         for path in name::all_of(identity, &self.folder) {
-            if path.to_string_lossy().ends_with(name::TEMPORARY_SUFFIX) {
+            if !name::is_scheduled(&path) {
                 continue;
             }
             match Archive::open(&path) {

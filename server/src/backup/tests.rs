@@ -514,6 +514,7 @@ fn a_server_keeps_its_newest_backups_whatever_the_clock_says_and_deletes_nobody_
     // Of server 1, by their names.
     let foreign = [
         "quorate-0000000000000007-1-20200101T000000Z.tar",
+        "quorate-0000000000000007-1-20200101T000000Z-scheduled.tar",
         "quorate-0000000000000007-1-notes.txt",
         "quorate-0000000000000007-11-20200101T000000Z.tar.tmp",
     ];

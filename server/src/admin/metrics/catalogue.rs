@@ -47,7 +47,7 @@ fn backups(server: &Node, sheet: &mut Sheet) {
     let newest_ms = server.metrics.backups.lock().newest_ms;
     sheet.gauge(
         "quorate_backup_last_success_seconds",
-        "Time of this server's newest backup in quorate.backupDir, in seconds since the Unix epoch; 0 if it has none.",
+        "Time of this server's newest scheduled backup in quorate.backupDir, in seconds since the Unix epoch; 0 if it has none.",
         Number::Whole(newest_ms.unwrap_or(0) / 1000),
     );
     sheet.gauge(

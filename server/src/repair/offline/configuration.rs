@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::Folders;
+use crate::backup::name::describe_unscheduled;
 use crate::bootstrap::files::Legacy;
 use crate::bootstrap::files::first_start::{check_data, check_folders, has_data};
 use crate::bootstrap::rules::startup::{LoneStart, lone_start};
@@ -101,11 +102,18 @@ pub(crate) fn examine(file: &Path, overrides: &[Override]) -> (Verdict, Option<S
             "quorate.backupDir: {folder} is not a directory, so scheduled backups would fail: create it"
         ));
     }
+    verdict.warnings.extend(unscheduled_backups(config));
     if let Some(archive) = &config.archive_dir {
         verdict.warnings.extend(misplaced_archive(config, archive));
     }
     verdict.error = errors.into_iter().next();
     (verdict, Some(settings))
+}
+
+fn unscheduled_backups(config: &Settings) -> Option<String> {
+    let backups = config.backup_dir.as_ref()?;
+    let folders = Folders::beside_a_server(&config.data_dir, &config.log_dir).ok()?;
+    describe_unscheduled(folders.identity()?, backups)
 }
 
 fn misplaced_archive(config: &Settings, archive: &Path) -> Option<String> {
