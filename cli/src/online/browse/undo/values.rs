@@ -4,9 +4,9 @@
 //! Where memory is scarce, they wait in a temporary file, and are loaded in pieces.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, OnceLock, mpsc};
 
 use bytes::Bytes;
@@ -42,16 +42,13 @@ pub(super) enum Found {
 }
 
 /// Creates a file without a name in the temporary directory.
-fn temporary_file() -> io::Result<File> {
-    let path = std::env::temp_dir().join(format!("quorate-undo-{}", std::process::id()));
-    let mut options = File::options();
-    let file = options
-        .read(true)
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&path)?;
-    fs::remove_file(path).map(|()| file)
+fn temporary_file() -> Option<File> {
+    tempfile::tempfile().inspect_err(warn_of_memory).ok()
+}
+
+fn warn_of_memory(error: &io::Error) {
+    say!(err: "warning: cannot write a temporary file in {} ({error}), so the values stay in memory, which may run out: set \
+        TMPDIR to a writable directory", std::env::temp_dir().display());
 }
 
 impl Value {
@@ -155,7 +152,7 @@ impl Loader<'_> {
         }
         let mut file = (bytes > bytes_max)
             .then(temporary_file)
-            .and_then(Result::ok)
+            .flatten()
             .map(Arc::new);
         let ((sender, found), mut end) = (mpsc::channel(), 0);
         self.source
@@ -164,7 +161,12 @@ impl Loader<'_> {
                 let Some(digest) = digest.filter(|it| wanted.remove(it)) else {
                     return;
                 };
-                file.take_if(|file| (&**file).write_all(value).is_err());
+                file.take_if(|file| {
+                    (&**file)
+                        .write_all(value)
+                        .inspect_err(warn_of_memory)
+                        .is_err()
+                });
                 let place = match &file {
                     Some(file) => Found::InFile(Arc::clone(file), end),
                     None => Found::InMemory(Bytes::copy_from_slice(value)),
