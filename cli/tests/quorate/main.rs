@@ -31,6 +31,7 @@ mod set_aside;
 mod snapshot;
 mod supervisor;
 mod takeover;
+mod tokens;
 mod tutorial;
 mod undo;
 mod zkserver;

@@ -116,7 +116,7 @@ fn zookeeper_writes(data: &Path, elsewhere: &Path, new: &str) {
 }
 
 /// ZooKeeper got back what a server has, and has set `/a` to `new` since. `meanwhile` the server may have run.
-fn zookeeper_goes_on(data: &Path, new: &str, meanwhile: impl FnOnce()) {
+pub(crate) fn zookeeper_goes_on(data: &Path, new: &str, meanwhile: impl FnOnce()) {
     said(&quorate(&["export", text(data)]), 0);
     let elsewhere = data.with_extension("zookeeper");
     zookeeper_writes(data, &elsewhere, new);

@@ -20,7 +20,7 @@ use super::joining::JOINING_FILE;
 use super::{log, snapshots};
 
 /// Prefix of the folders for old files. Date and time follow.
-const ASIDE: &str = "set-aside-";
+pub(crate) const ASIDE: &str = "set-aside-";
 /// Folder for new files until they are complete.
 const NEXT: &str = "next.tmp";
 /// Prefix of the old identity while the old files are moved out.

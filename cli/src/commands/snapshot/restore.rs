@@ -68,11 +68,25 @@ pub(crate) struct Restore {
     /// Continue the etcd API above this revision, if clients have seen one that the backup's age does not explain
     #[arg(long, value_name = "REVISION", value_parser = value_parser!(i64).range(1..))]
     min_revision: Option<i64>,
+    /// Continue above this zxid or fencing token (decimal or 0x...); needed on a new disk, for a backup from before a
+    /// rollback to ZooKeeper
+    #[arg(long, value_name = "ZXID", value_parser = zxid)]
+    min_zxid: Option<i64>,
     /// Keep an etcd snapshot's revisions, history and leases; safe only if nothing was written after the snapshot
-    #[arg(long, conflicts_with_all = ["at", "before", "end_leases", "min_revision"])]
+    #[arg(long, conflicts_with_all = ["at", "before", "end_leases", "min_revision", "min_zxid"])]
     keep_revisions: bool,
     #[command(flatten)]
     form: Form,
+}
+
+fn zxid(text: &str) -> Result<i64, &'static str> {
+    let parsed = match text.strip_prefix("0x") {
+        Some(digits) => i64::from_str_radix(digits, 16),
+        None => text.parse(),
+    };
+    // Session IDs have no room for more.
+    let valid = parsed.ok().filter(|it| (0..1 << 55).contains(it));
+    valid.ok_or("expected a number below 2^55, in decimal or with 0x")
 }
 
 /// What is printed as JSON by `restore`.
@@ -110,7 +124,7 @@ fn read(given: &Restore) -> Result<Origin, Failure> {
             file from `etcdctl snapshot save`", given.file.display());
     }
     Ok(match archive {
-        Some(archive) if given.min_revision.is_none() && !given.end_leases => {
+        Some(archive) if given.min_revision.or(given.min_zxid).is_none() && !given.end_leases => {
             Origin::Backup(archive)
         }
         archive => {
@@ -217,6 +231,7 @@ fn write(
         let mut continuation = Continuation::default();
         continuation.copied_ms = copied_ms;
         continuation.revision_min = given.min_revision.unwrap_or(0);
+        continuation.zxid_min = given.min_zxid.unwrap_or(0);
         continuation.ends_all_leases = given.end_leases;
         continuation
     };

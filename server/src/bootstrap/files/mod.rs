@@ -20,6 +20,7 @@ mod stored_tests;
 #[cfg(test)]
 mod tests;
 mod undecodable;
+pub(crate) mod used_zxids;
 pub(crate) mod zookeeper;
 
 use quorate_protocol::Zxid;
@@ -44,8 +45,8 @@ const ELAPSED_MS_MAX: i64 = (1 << (55 - ENTRY_BITS)) - 1;
 
 /// The first zxid of a history that begins at `wall_ms`, in milliseconds since 1970.
 ///
-/// It is above all zxids of histories that began earlier. It stays below 2^53 until 2059, so tools
-/// that read numbers as floating point lose no digits.
+/// It is above all zxids of histories that began earlier by the clock. It stays below 2^53 until 2059, so
+/// tools that read numbers as floating point lose no digits.
 pub fn first_zxid(wall_ms: i64) -> Zxid {
     let elapsed_ms = wall_ms.saturating_sub(EPOCH_MS).clamp(0, ELAPSED_MS_MAX);
     Zxid(elapsed_ms << ENTRY_BITS)

@@ -17,6 +17,7 @@ use serde::Serialize;
 use super::readable_log::read_log;
 use super::revisions::first_revision;
 use super::undecodable::{LeftOut, OnUndecodable, leave_out};
+use super::used_zxids::{ZXIDS_LEFT_OUT, first_unused};
 use super::{begin, continue_state, first_zxid};
 use crate::bootstrap::contact::formation::draw_incarnation;
 use crate::bootstrap::contact::usage;
@@ -39,11 +40,6 @@ use crate::storage::snapshots::SnapshotStore;
 use crate::storage::{DataDir, Identity, SetAside, StorageError};
 use crate::system::clock::Clock;
 use crate::system::random::Randomness;
-
-/// Zxids to skip after the last known one, if the clock does not give a higher one. This is more
-/// than an ensemble writes without this server's knowledge, and it equals half a minute of the
-/// clock: an ensemble founded within that time could begin with lower zxids.
-const ZXIDS_LEFT_OUT: i64 = 1 << 28;
 
 /// Stands for the server of a state that no Quorate server has written.
 const NO_SERVER: Identity = Identity {
@@ -531,9 +527,16 @@ impl Legacy {
         let wall_ms = terms.clock.wall_ms();
         let origin = data_dir.origin().and_then(origin::Origin::from_stored);
         let continued = data_dir.continued().with_origin(origin);
-        let mut successor =
-            Successor::new(self.state, &self.members, old, continued, wall_ms, terms)
-                .with_new_revisions(wall_ms, terms);
+        let mut successor = Successor::new(
+            self.state,
+            &self.members,
+            old,
+            continued,
+            wall_ms,
+            unused_in(data_dir, terms),
+            terms,
+        )
+        .with_new_revisions(wall_ms, terms);
         if descent == Descent::Fork {
             successor.continued = continued.and_fork(old.cluster, successor.first_zxid.0);
         }
@@ -561,12 +564,22 @@ impl Legacy {
         data_dir: &mut DataDir,
         continued: Continued,
         copied_ms: i64,
+        zxid_min: Zxid,
         terms: &Terms<'_>,
     ) -> Result<(Identity, Zxid), RenewError> {
         self.refuse_damage(terms)?;
+        let zxid_min = zxid_min.max(unused_in(data_dir, terms));
         let (state, members) = (self.state, &self.members);
-        let successor = Successor::new(state, members, self.identity, continued, copied_ms, terms)
-            .with_new_revisions(copied_ms, terms);
+        let successor = Successor::new(
+            state,
+            members,
+            self.identity,
+            continued,
+            copied_ms,
+            zxid_min,
+            terms,
+        )
+        .with_new_revisions(copied_ms, terms);
         Ok(successor.begin(data_dir, terms)?)
     }
 
@@ -578,7 +591,15 @@ impl Legacy {
     ) -> Result<(Identity, Zxid), StorageError> {
         let (continued, wall_ms) = (Continued::default(), terms.clock.wall_ms());
         let (state, members) = (self.state, &self.members);
-        let successor = Successor::new(state, members, self.identity, continued, wall_ms, terms);
+        let successor = Successor::new(
+            state,
+            members,
+            self.identity,
+            continued,
+            wall_ms,
+            unused_in(data_dir, terms),
+            terms,
+        );
         successor.begin(data_dir, terms)
     }
 
@@ -604,9 +625,22 @@ pub(crate) fn begin_with(
     LedgerDir::of(data_dir).refuse_accepted()?;
     let (members, wall_ms) = (Membership::default(), terms.clock.wall_ms());
     let continued = Continued::default();
-    let successor = Successor::new(state, &members, NO_SERVER, continued, wall_ms, terms)
-        .with_new_revisions(wall_ms, terms);
+    let successor = Successor::new(
+        state,
+        &members,
+        NO_SERVER,
+        continued,
+        wall_ms,
+        unused_in(data_dir, terms),
+        terms,
+    )
+    .with_new_revisions(wall_ms, terms);
     successor.begin(data_dir, terms)
+}
+
+fn unused_in(data_dir: &DataDir, terms: &Terms<'_>) -> Zxid {
+    let (_, data, log) = data_dir.places();
+    first_unused(data, log, terms.clock.wall_ms())
 }
 
 /// A new ensemble that is not on disk yet.
@@ -626,6 +660,7 @@ impl Successor {
         old: Identity,
         continued: Continued,
         copied_ms: i64,
+        zxid_min: Zxid,
         terms: &Terms<'_>,
     ) -> Self {
         let wall_ms = terms.clock.wall_ms();
@@ -647,6 +682,7 @@ impl Successor {
             by_clock if by_clock > last => by_clock,
             _ => Zxid(last.0.saturating_add(ZXIDS_LEFT_OUT)),
         };
+        let zxid = zxid.max(zxid_min);
 
         let node = node_of(members, server).or_else(|| terms.member.map(PeerNode::of));
         // A server listens where a `reconfig` has put it. These data may be a copy, beside the server that was

@@ -13,6 +13,7 @@ use quorate_state::State;
 
 use crate::backup::Archive;
 use crate::bootstrap::files::ledger::LedgerDir;
+use crate::bootstrap::files::used_zxids::first_after_backups;
 use crate::bootstrap::files::{self, Holdings, Legacy, RenewError, Terms};
 use crate::repair::history::{Past, Timeline};
 use crate::storage::data_dir::Continued;
@@ -99,6 +100,8 @@ pub struct Continuation {
     pub copied_ms: i64,
     /// Revisions of the etcd API continue above this one.
     pub revision_min: i64,
+    /// Zxids, and therefore fencing tokens, continue above this one.
+    pub zxid_min: i64,
     /// With [`Sessions::End`], revoke all leases, and not only those that may belong to a lock.
     pub ends_all_leases: bool,
 }
@@ -186,8 +189,10 @@ fn begin(
     if sessions == Sessions::End {
         legacy.end_sessions(terms.clock.wall_ms(), continuation.ends_all_leases);
     }
+    let zxid_min = first_after_backups(&found.data_dir, terms.clock.wall_ms());
+    let zxid_min = zxid_min.max(Zxid(continuation.zxid_min));
     let (identity, first_zxid) = fill(data_dir, |dir| {
-        Ok(legacy.begin_in(dir, continued, copied_ms, terms)?)
+        Ok(legacy.begin_in(dir, continued, copied_ms, zxid_min, terms)?)
     })?;
     Ok(Restored {
         identity,

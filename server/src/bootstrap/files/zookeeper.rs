@@ -562,6 +562,11 @@ fn write_mark(data_dir: &Path, text: &str, first_new: Zxid) -> Result<(), Storag
     file::replace(&path, text.as_bytes()).map_err(StorageError::during("write", &path))
 }
 
+/// The zxid at which the last migration or export in this directory continued.
+pub(super) fn marked_zxid(data_dir: &Path) -> Option<Zxid> {
+    Some(read_mark(data_dir).ok()??.first_new)
+}
+
 fn read_mark(data_dir: &Path) -> Result<Option<Mark>, TakeoverError> {
     let mark = data_dir.join(MARK);
     let text = match fs::read_to_string(&mark) {

@@ -18,8 +18,8 @@ use crate::bootstrap::contact::formation::{
 use crate::bootstrap::contact::survey::Applicant;
 use crate::bootstrap::contact::wait_log::WaitLog;
 use crate::bootstrap::files::first_start;
-use crate::bootstrap::files::first_zxid;
 use crate::bootstrap::files::ledger::LedgerDir;
+use crate::bootstrap::files::used_zxids::first_unused;
 use crate::bootstrap::files::zookeeper::{WentOn, ZookeeperData};
 use crate::bootstrap::founder::{Local, Outcome, Terms, found};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
@@ -190,7 +190,10 @@ impl PeerSide {
             refusal: &refusal,
             alone,
             opens_kv: config.etcd.address.is_some(),
-            proposal: (ensemble, first_zxid(self.now_ms())),
+            proposal: (
+                ensemble,
+                first_unused(&config.data_dir, &config.log_dir, self.now_ms()),
+            ),
             incarnation: draw_incarnation(clock, randomness),
         };
         found(terms, local, ledger).await
