@@ -44,6 +44,15 @@ mod linux {
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
     }
 
+    /// Permanently makes this thread, and those that it starts, act as a user. The first group is the primary one.
+    pub(crate) fn become_user(uid: u32, groups: &[u32]) -> io::Result<()> {
+        use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};
+        let groups: Vec<Gid> = groups.iter().copied().map(Gid::from_raw).collect();
+        set_thread_groups(&groups)?;
+        groups.first().copied().map_or(Ok(()), set_thread_gid)?;
+        Ok(set_thread_uid(Uid::from_raw(uid))?)
+    }
+
     /// Sets the name by which tools such as `pkill` match this process.
     pub(crate) fn set_process_name(name: &CStr) {
         let _ = rustix::thread::set_name(name);
@@ -137,6 +146,10 @@ mod other {
 
     pub(crate) fn die_with_parent() -> rustix::io::Result<()> {
         Ok(())
+    }
+
+    pub(crate) fn become_user(_: u32, _: &[u32]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     pub(crate) fn set_process_name(_: &CStr) {}

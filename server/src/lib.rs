@@ -83,16 +83,21 @@ pub mod metrics {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
+    pub use crate::compat::configured::check_access;
     #[cfg(feature = "fuzzing")]
     pub use crate::config::lookup::disable_name_lookups;
     pub use crate::locks::keys::{KeyLock, NODE_ELECTIONS, PYTHON_LOCKS, key_lock, queue_of};
     pub use crate::repair::history::remote::receive_values;
     pub use crate::repair::history::sequel::value_digest;
+    pub use crate::repair::offline::access::{AccessError, check_data_access};
     pub use crate::repair::offline::contents::{Contents, read as read_entry};
     pub use crate::storage::set_aside::is_stored_file;
     pub use crate::system::cgroup::{cgroup_memory, memory_limit_bytes};
     pub use crate::system::memory::{
         ignore_process_memory, release_free_pages_with, reserve_bytes,
+    };
+    pub use crate::system::ownership::{
+        create_directories, create_file, ensure_file, inherit_owner,
     };
     pub use crate::system::rotating_file::RotatingFile;
     pub use crate::system::text::{printable, printable_except};

@@ -4,6 +4,9 @@
 //! Reads only, and keeps servers out while it reads their files. What is found goes to standard output; whether all is
 //! well is the exit code.
 
+pub(super) mod access;
+mod service;
+
 use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write};
@@ -21,9 +24,12 @@ use quorate_server::storage::StorageError;
 use serde::Serialize;
 use tracing_subscriber::filter::LevelFilter;
 
+use self::access::ServerUser;
 use super::serve::{self, Serve};
 use crate::shared::files::{self, Form, Place};
+use crate::shared::users::User;
 use crate::{Exit, Failure, jvm_flags, online, print};
+use quorate_server::internal::check_data_access;
 
 /// A verb of `check`, and perhaps the name of a folder.
 const PERF: &str = "perf";
@@ -61,6 +67,8 @@ pub(crate) fn with_folders(arguments: impl Iterator<Item = OsString>) -> Vec<OsS
         SERVER_JVMFLAGS, and takes that command's flags after --. It warns of ZooKeeper settings that the server \
         would not read, such as those in KAFKA_OPTS, and fails if ACLs in the data name only SASL users that \
         cannot log in.\n\n\
+        The server's user must be able to read those files, and to write to the data, log, audit, backup and archive \
+        directories. Run the command as that user, or as root with --user.\n\n\
         It then verifies every checksum, loads every snapshot, and replays the log from each snapshot to the next. \
         Nothing is modified. An incomplete final write after a crash is not an error: that write was never \
         acknowledged, and the server discards it at startup. If the server is running, only its configuration is \
@@ -68,7 +76,7 @@ pub(crate) fn with_folders(arguments: impl Iterator<Item = OsString>) -> Vec<OsS
         Exit codes:\n  \
         0  no problems found; there may be warnings\n  \
         2  invalid arguments or configuration, or the configuration lacks the SASL users of the data\n  \
-        3  the data files have problems, or DIR is a data directory that a server is using"
+        3  the data files have problems, a directory is not writable, or DIR is a data directory that a server is using"
 )]
 pub(crate) struct Check {
     /// Data directory, or the zoo.cfg that names it
@@ -77,6 +85,10 @@ pub(crate) struct Check {
     /// Log directory, if separate from the data directory
     #[arg(long, value_name = "DIR")]
     log_dir: Option<PathBuf>,
+    /// Check file permissions for this name or UID:GID; needs root [default: the caller; for root and
+    /// /etc/quorate/zoo.cfg, the service's user]
+    #[arg(long, value_name = "USER", value_parser = User::find)]
+    user: Option<User>,
     #[command(flatten)]
     form: Form,
     /// Flags that the server will be started with (only with a zoo.cfg)
@@ -102,13 +114,25 @@ pub(crate) fn run(given: &Check) -> Result<Exit, Failure> {
         dir,
         log_dir: given.log_dir.clone(),
     };
-    if place.dir.is_file() {
-        return check_configuration(&place, &overrides(serve_flags)?, &given.form);
+    let is_configuration = place.dir.is_file();
+    let user = ServerUser::enter(given.user.as_ref(), &place.dir)?;
+    if is_configuration {
+        return check_configuration(&place, &overrides(serve_flags)?, &user, &given.form);
     }
     if !serve_flags.is_empty() {
         bail!(Usage: "flags after -- require a zoo.cfg, but {} is not a file", place.dir.display());
     }
-    let report = check(&place.find()?.lock()?).map_err(files::unusable)?;
+    let places = place.find()?;
+    let denied = check_data_access(&places.data, &places.log).err();
+    let denied = denied.map(|error| access::explain(&error));
+    // Without --user, the directory may be a read-only copy that no server is to start in.
+    if let Some(denied) = denied.as_ref().filter(|_| given.user.is_some()) {
+        bail!(DataDirectory: "{denied}");
+    }
+    let mut report = check(&places.lock()?).map_err(files::unusable)?;
+    report
+        .notes
+        .extend(denied.or_else(|| user.warning(&places.data)));
     print::out(|out| {
         if given.form.is_json() {
             files::print_json(out, &report)
@@ -144,6 +168,8 @@ fn exit_of(report: &Report) -> Exit {
 #[derive(Serialize)]
 struct Findings {
     configuration: Verdict,
+    /// The user whose file permissions were checked.
+    user: String,
     /// Why the files were not looked at.
     #[serde(skip_serializing_if = "Option::is_none")]
     unchecked: Option<String>,
@@ -154,14 +180,30 @@ struct Findings {
 fn check_configuration(
     place: &Place,
     overrides: &[Override],
+    user: &ServerUser,
     form: &Form,
 ) -> Result<Exit, Failure> {
-    let (mut configuration, full) = judge(&place.dir, overrides);
+    let (mut configuration, mut full) = judge(&place.dir, overrides);
     configuration
         .warnings
         .extend(jvm_flags::unread(&place.dir, overrides));
+    let mut exit = Exit::Usage;
+    if let Some(error) = configuration.error.as_mut().filter(|_| user.is_switched) {
+        error.push_str(&format!(" (checked as user {})", access::user_name()));
+    }
+    if let Some(full) = full.as_mut().filter(|_| configuration.error.is_none()) {
+        if let Some(log_dir) = &place.log_dir {
+            full.config.log_dir.clone_from(log_dir);
+        }
+        configuration
+            .warnings
+            .extend(user.warning(&full.config.data_dir));
+        if let Some(error) = user.error(full) {
+            (configuration.error, exit) = (Some(error), Exit::DataDirectory);
+        }
+    }
     let full = full.filter(|_| configuration.error.is_none());
-    let files = full.map(|full| check_files(&full, place.log_dir.as_deref()));
+    let files = full.as_ref().map(check_files);
     let (files, unchecked) = match files.transpose()? {
         None => (None, None),
         Some(Ok((report, acls))) => {
@@ -174,6 +216,7 @@ fn check_configuration(
     let error = configuration.error.clone();
     let findings = Findings {
         configuration,
+        user: access::user_name(),
         unchecked,
         files,
     };
@@ -183,7 +226,7 @@ fn check_configuration(
     })?;
     match (error, &findings.files) {
         (_, Some(report)) if !report.is_sound() => Ok(exit_of(report)),
-        (Some(error), _) => Err(Failure::new(Exit::Usage, error)),
+        (Some(error), _) => Err(Failure::new(exit, error)),
         (None, _) => Ok(Exit::Graceful),
     }
 }
@@ -224,10 +267,7 @@ impl Write for &Lines {
 }
 
 /// The files that a configuration names; or why they cannot be looked at, which is no fault.
-fn check_files(
-    full: &FullConfig,
-    log_dir: Option<&Path>,
-) -> Result<Result<(Report, SaslAcls), String>, Failure> {
+fn check_files(full: &FullConfig) -> Result<Result<(Report, SaslAcls), String>, Failure> {
     let data_dir = &full.config.data_dir;
     if !data_dir.exists() {
         let what = format!(
@@ -236,7 +276,7 @@ fn check_files(
         );
         return Ok(Err(what));
     }
-    match Folders::lock(data_dir, log_dir.unwrap_or(&full.config.log_dir)) {
+    match Folders::lock(data_dir, &full.config.log_dir) {
         Err(StorageError::Locked { path, holder }) => {
             Ok(Err(format!("{} is in use by {holder}", path.display())))
         }
@@ -255,6 +295,7 @@ fn print_findings(findings: &Findings, out: &mut dyn Write) -> io::Result<()> {
     // The error goes to where errors are.
     if configuration.error.is_none() {
         say!(out: "{}: the configuration is valid", configuration.file.display());
+        say!(out: "file permissions were checked for user {}", findings.user);
     }
     if let Some(why) = &findings.unchecked {
         say!(out: "the data files were not checked: {why}");

@@ -2,22 +2,27 @@
 
 mod jsonl;
 mod keys;
+mod owner;
 
 use std::convert::Infallible;
 use std::fs;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use quorate_protocol::Zxid;
 use quorate_server::founding::{End, Legacy};
+use quorate_server::internal::create_directories;
 use quorate_server::storage::file::sync_name;
 use quorate_server::takeover;
 use quorate_zookeeper_files::{Exported, SUBFOLDER, export};
+use rustix::process::geteuid;
 
 use crate::print;
 use crate::shared::files::{self, Place, Places};
 use crate::shared::past::When;
+use crate::shared::users::name_of;
 use crate::{Exit, Failure};
 
 /// The new files, until they are complete.
@@ -31,7 +36,8 @@ const UNFINISHED: &str = "zookeeper-export.tmp";
     quorate export /var/lib/quorate --to /var/lib/zookeeper\n  \
     quorate export zoo.cfg --format jsonl --path /app | diff yesterday.jsonl -\n  \
     quorate export zoo.cfg --format jsonl --path etcd:/app/ --at '1h ago'\n\n\
-    To roll back to ZooKeeper, stop all servers, then export each server's data as the user that runs ZooKeeper. \
+    To roll back to ZooKeeper, stop all servers, then export each server's data as root, which gives the new \
+    version-2 the owner of the previous one, or else of the directory. \
     Start ZooKeeper with the same zoo.cfg; clients resume their sessions. The previous contents of version-2 are kept \
     next to it. Running 'quorate serve zoo.cfg' later migrates the data again, including everything ZooKeeper has \
     written since.\n\n\
@@ -88,8 +94,11 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     let (exported, replaced) = match &given.to {
         Some(to) => {
             let is_new = !to.exists();
+            create_directories(to, 0o777).map_err(|error| unmoved(to, &error))?;
+            let previous = owner::previous(to);
             let exported = export(&state, to, &|_, _| {}).map_err(|error| unusable(&error))?;
             let theirs = to.join(SUBFOLDER);
+            hand_over(&theirs, previous.as_ref());
             for folder in [Some(&theirs), is_new.then_some(to)].into_iter().flatten() {
                 sync_name(folder).map_err(|error| unmoved(folder, &error))?;
             }
@@ -124,6 +133,15 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     print::out(|out| print(&exported, &replaced, out))
 }
 
+/// Only root can change an owner. The output names the resulting one, so a failure is only a warning.
+fn hand_over(directory: &Path, previous: Option<&fs::Metadata>) {
+    if let Some(previous) = previous.filter(|_| geteuid().is_root())
+        && let Err(error) = owner::hand_over(directory, previous)
+    {
+        say!(err: "warning: cannot give {SUBFOLDER} to user {}: {error}", name_of(previous.uid()));
+    }
+}
+
 /// Removes what an export has left behind that was interrupted.
 fn forget(folder: &Path) -> Result<(), Failure> {
     match fs::remove_dir_all(folder) {
@@ -134,6 +152,8 @@ fn forget(folder: &Path) -> Result<(), Failure> {
 
 /// Puts the new files where ZooKeeper looks for them. Returns where its old ones are now.
 fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let (new, previous) = (unfinished.join(SUBFOLDER), owner::previous(&places.data));
+    hand_over(&new, previous.as_ref());
     let mut replaced = Vec::new();
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let seconds = since_1970.map_or(0, |time| time.as_secs());
@@ -150,9 +170,13 @@ fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> 
             replaced.push(aside);
         }
     }
-    let new = unfinished.join(SUBFOLDER);
     let theirs = places.data.join(SUBFOLDER);
     fs::rename(&new, &theirs).map_err(|error| unmoved(&new, &error))?;
+    // ZooKeeper's user may not be allowed to create it.
+    let logs = places.log.join(SUBFOLDER);
+    if geteuid().is_root() && previous.is_some() && fs::create_dir(&logs).is_ok() {
+        hand_over(&logs, previous.as_ref());
+    }
     // Or a power cut might bring the old ones back, after ZooKeeper was said to have the new ones.
     for folder in [&places.data, &places.log] {
         sync_name(&folder.join(SUBFOLDER)).map_err(|error| unmoved(folder, &error))?;
@@ -163,13 +187,17 @@ fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> 
 
 /// A file or folder cannot be moved for good.
 fn unmoved(path: &Path, error: &io::Error) -> Failure {
-    failure!(DataDirectory: "cannot move, sync or delete {} ({error}): run the export again before you start ZooKeeper",
+    failure!(DataDirectory: "cannot create, move, sync or delete {} ({error}): run the export again before you start ZooKeeper",
         path.display())
 }
 
 fn print(exported: &Exported, replaced: &[PathBuf], out: &mut dyn Write) -> io::Result<()> {
     say!(out: "exported {} znodes and {} sessions, up to zxid {}, to {}", exported.znodes, exported.sessions,
         exported.last_zxid, exported.file.display());
+    if let Ok(file) = fs::metadata(&exported.file) {
+        say!(out: "the files belong to user {}: if ZooKeeper runs as another user, give that user {SUBFOLDER} in dataDir and \
+            dataLogDir with `chown -R`", name_of(file.uid()));
+    }
     for folder in replaced {
         say!(out: "ZooKeeper's previous files are in {}", folder.display());
     }

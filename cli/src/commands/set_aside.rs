@@ -5,11 +5,10 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use quorate_server::internal::is_stored_file;
+use quorate_server::internal::{create_directories, ensure_file, is_stored_file};
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::{replace, sync_name};
 
@@ -177,6 +176,7 @@ fn movable(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 /// Takes the lock that a server holds.
 fn lock(directory: &Path) -> Result<File, Failure> {
     let path = directory.join(LOCK);
+    ensure_file(&path, 0o600);
     let file = File::options().append(true).create(true).open(&path);
     let file = file.map_err(failed(&path))?;
     match file.try_lock() {
@@ -199,7 +199,7 @@ fn free_name(directories: &[PathBuf]) -> String {
 }
 
 /// Returns true for a name such as `set-aside-20261220T100838Z` or `set-aside-20261220T100838Z-2`.
-fn is_aside(name: &str) -> bool {
+pub(super) fn is_aside(name: &str) -> bool {
     let shape = name.replace(|letter: char| letter.is_ascii_digit(), "0");
     let suffix = shape
         .strip_prefix(PREFIX)
@@ -208,10 +208,7 @@ fn is_aside(name: &str) -> bool {
 }
 
 fn move_into(aside: &Path, files: &[PathBuf]) -> io::Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(aside)?;
+    create_directories(aside, 0o700)?;
     for file in files {
         fs::rename(file, aside.join(file.file_name().unwrap_or_default()))?;
     }

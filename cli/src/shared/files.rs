@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::spelling::nearest;
+use super::users::name_of;
 use crate::{Exit, Failure, OrFail as _};
 
 /// Whose files a command is about.
@@ -256,13 +257,10 @@ pub(crate) fn unusable(error: StorageError) -> Failure {
 fn as_owner(path: &Path) -> Option<String> {
     let found = path.ancestors().find_map(|path| fs::metadata(path).ok())?;
     let owner = found.uid();
-    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let name = users.lines().find_map(|line| {
-        let mut fields = line.split(':');
-        let name = fields.next()?;
-        (fields.nth(1)?.parse() == Ok(owner)).then(|| name.to_owned())
-    });
-    let name = name.unwrap_or_else(|| format!("#{owner}"));
+    let name = match name_of(owner) {
+        number if number == owner.to_string() => format!("#{number}"),
+        name => name,
+    };
     (owner != geteuid().as_raw()).then(|| {
         format!("it is owned by user {name}: run this command as that user (sudo -u '{name}' quorate ...)")
     })

@@ -11,3 +11,4 @@ pub(crate) mod past;
 pub(crate) mod progress;
 pub(crate) mod spelling;
 pub(crate) mod time;
+pub(crate) mod users;

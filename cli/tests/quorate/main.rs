@@ -34,4 +34,5 @@ mod takeover;
 mod tokens;
 mod tutorial;
 mod undo;
+mod users;
 mod zkserver;

@@ -5,9 +5,8 @@
 //! that nobody has archived, the next round reports the gap and continues from a later snapshot. On a nearly full disk,
 //! the oldest part of the archive makes room for the newest.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,6 +23,7 @@ use crate::storage::log::Log;
 use crate::storage::retention::Remainder;
 use crate::storage::snapshots::{self, SnapshotFile, SnapshotStore};
 use crate::storage::{Identity, StorageError};
+use crate::system::ownership;
 
 const CHUNK_BYTES: usize = 8 << 20;
 /// A snapshot is archived at least this often, which bounds the replay for one moment.
@@ -97,7 +97,7 @@ impl Archiver {
         space: Space<'_>,
     ) -> Result<(), StorageError> {
         // Not the root, whose absence may mean that a disk is not mounted.
-        match DirBuilder::new().mode(0o700).create(&self.folder) {
+        match ownership::create_directory(&self.folder, 0o700) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             created => created
                 .and_then(|()| sync_name(&self.folder))
@@ -334,9 +334,8 @@ impl Archiver {
         let temporary = self
             .folder
             .join(format!("server-{}.tmp", self.identity.server));
-        let mut options = File::options();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let written = options.open(&temporary).and_then(|mut file| {
+        fs::remove_file(&temporary).ok();
+        let written = ownership::create_file(&temporary, 0o600).and_then(|mut file| {
             fill(&mut file)?;
             file.sync_all()?;
             fs::rename(&temporary, path)?;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use super::name;
 use super::save::SaveError;
 use crate::storage::Identity;
+use crate::system::ownership;
 
 /// Removed unless it is [renamed](Temporary::rename).
 pub(super) struct Temporary {
@@ -31,6 +32,7 @@ impl Temporary {
         let mut options = OpenOptions::new();
         // It has what ACLs keep from others, and digests of passwords.
         options.read(true).write(true).create(true).mode(0o600);
+        ownership::ensure_file(&path, 0o600);
         let file = options.truncate(false).open(&path).map_err(failed)?;
         if !is_ours(&file, &path).map_err(failed)? {
             return Err(SaveError::Busy { path });

@@ -17,6 +17,7 @@ use crate::clients::startup_port::StartupPort;
 use crate::config::{Member, Override};
 use crate::membership::MemberRules;
 use crate::repair::offline::Folders;
+use crate::repair::offline::access::{self, AccessError};
 use crate::repair::offline::check::{self, Report, SaslAcls};
 use crate::repair::offline::configuration::{self, Verdict};
 use crate::security::audit::{AuditError, AuditLog};
@@ -133,6 +134,15 @@ pub fn check_against(
     config: &FullConfig,
 ) -> Result<(Report, SaslAcls), StorageError> {
     check::check_with_acls(folders, &config.to_settings())
+}
+
+/// Checks that this process's user can write wherever a server with this configuration does.
+///
+/// # Errors
+///
+/// The first path that cannot be used.
+pub fn check_access(config: &FullConfig) -> Result<(), AccessError> {
+    access::check(&config.to_settings())
 }
 
 /// Runs [`check`](configuration::check) with the flags and variables of a server. Also returns the configuration, if it

@@ -22,11 +22,11 @@ use super::log::{EntryId, FatalHook, Log, LogOptions, inspect};
 use super::set_aside;
 use super::small_file;
 use super::snapshots::{self, SnapshotStore};
+pub(crate) use crate::system::ownership::LOCK;
+use crate::system::ownership::ensure_file;
 
 pub(crate) const IDENTITY_FILE: &str = "identity";
 pub(super) const IDENTITY_FILE_TEMPORARY: &str = "identity.tmp";
-/// The process that uses the directory holds a lock on this file.
-pub(crate) const LOCK: &str = "lock";
 /// The newest identity format this program reads, and the one it writes.
 const FORMAT_VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"QuorumId";
@@ -476,6 +476,7 @@ fn lock(folder: &Path) -> Result<fs::File, StorageError> {
         .create(true)
         .truncate(false)
         .mode(0o600);
+    ensure_file(&folder.join(LOCK), 0o600);
     let mut file = options.open(folder.join(LOCK)).map_err(not_writable)?;
     match file.try_lock() {
         Ok(()) => {

@@ -8,12 +8,12 @@
 use std::fmt::Debug;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::system::platform;
+use crate::system::{ownership, platform};
 
 /// Directories and file names. Paths are complete. A name becomes durable only by
 /// [`Disk::sync_folder`].
@@ -163,7 +163,9 @@ pub fn write_zeros(file: &dyn File, mut from: u64, to: u64) -> io::Result<()> {
 pub fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".tmp");
-    let mut file = fs::File::create(&beside)?;
+    // An interrupted write may have left one, perhaps as another user.
+    fs::remove_file(&beside).ok();
+    let mut file = ownership::create_file(Path::new(&beside), 0o666)?;
     if let Ok(old) = fs::metadata(path) {
         file.set_permissions(old.permissions())?;
     }
@@ -208,8 +210,7 @@ impl Disk for RealDisk {
     fn create_folder(&self, path: &Path) -> io::Result<()> {
         let missing = path.ancestors().take_while(|folder| !folder.exists());
         let missing: Vec<&Path> = missing.filter(|folder| *folder != Path::new("")).collect();
-        let mut builder = fs::DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(path)?;
+        ownership::create_directories(path, 0o700)?;
         for folder in missing {
             sync_name(folder)?;
         }
@@ -217,9 +218,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let mut options = fs::OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(Arc::new(RealFile(options.open(path)?)))
+        Ok(Self::opened(ownership::create_file(path, 0o600)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {

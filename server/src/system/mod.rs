@@ -9,6 +9,7 @@ pub mod clock;
 pub mod log_limit;
 pub(crate) mod memory;
 pub mod network;
+pub(crate) mod ownership;
 pub(crate) mod pause;
 pub(crate) mod platform;
 pub mod random;

@@ -9,6 +9,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use super::ownership;
+
 /// Only the server's own user and group may read a log.
 pub(crate) const MODE: u32 = 0o640;
 
@@ -32,6 +34,7 @@ impl RotatingFile {
     ///
     /// The operating system's.
     pub fn open(path: &Path, bytes_max: u64, kept: u32) -> io::Result<Self> {
+        ownership::ensure_file(path, MODE);
         let mut options = OpenOptions::new();
         let file = options.append(true).create(true).mode(MODE).open(path)?;
         Ok(Self {

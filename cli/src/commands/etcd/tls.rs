@@ -1,14 +1,14 @@
 //! etcd's flags for whom to trust: self-signed certificates, CAs for peers, revocation lists and allowed names.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_certificates::Certificate;
 use quorate_server::clock::{Clock as _, SystemClock};
+use quorate_server::internal::{create_directories, inherit_owner};
 use quorate_server::storage::file::sync_name;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
 
@@ -215,10 +215,7 @@ impl SelfSigned {
         ];
         let certificate = params.self_signed(&key).map_err(io::Error::other)?;
         let directory = self.key.parent().unwrap_or(Path::new("."));
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)?;
+        create_directories(directory, 0o700)?;
         // The certificate goes first and comes last, so that a crash cannot leave it beside another key.
         if self.certificate.exists() {
             fs::remove_file(&self.certificate)?;
@@ -230,6 +227,7 @@ impl SelfSigned {
         ] {
             // Only its owner can read a temporary file.
             let mut file = tempfile::NamedTempFile::new_in(directory)?;
+            inherit_owner(file.as_file(), file.path());
             file.write_all(text.as_bytes())?;
             file.as_file().sync_all()?;
             file.persist(path)?;

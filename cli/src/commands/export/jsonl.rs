@@ -1,11 +1,11 @@
 //! `quorate export --format jsonl`: the tree, or a part of it, as lines for people and for `quorate import`.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use quorate_protocol::ZnodePath;
+use quorate_server::internal::create_file;
 use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::storage::file::sync_name;
 
@@ -54,12 +54,7 @@ fn write_file(
     path: &Path,
     write: impl FnOnce(&mut dyn Write) -> io::Result<u64>,
 ) -> io::Result<u64> {
-    let mut options = OpenOptions::new();
-    let file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let file = create_file(path, 0o600)?;
     let mut out = BufWriter::new(file);
     let written = write(&mut out).and_then(|count| {
         out.flush()?;

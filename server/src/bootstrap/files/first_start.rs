@@ -9,7 +9,7 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use quorate_etcd_files::{find_wal_dir, is_data_dir};
@@ -19,6 +19,7 @@ use crate::bootstrap::files::{etcd, zookeeper};
 use crate::config::Settings;
 use crate::storage::file::sync_name;
 use crate::storage::{DataDir, StorageError};
+use crate::system::ownership;
 
 const MARKER: &str = "initialize";
 /// The first line of a marker that names its members. `packaging/debian/postinst` also writes this format.
@@ -102,13 +103,12 @@ pub(crate) fn write_bootstrap_marker(config: &Settings) -> Result<PathBuf, Boots
 
 /// Writes atomically: a server would read a truncated marker as ZooKeeper's, which permits any members.
 fn write_marker(data_dir: &Path, text: &str) -> io::Result<()> {
-    let mut directory = fs::DirBuilder::new();
-    directory.recursive(true).mode(0o700).create(data_dir)?;
+    ownership::create_directories(data_dir, 0o700)?;
     let path = data_dir.join(MARKER);
     let temporary = path.with_extension("tmp");
     // The caller may be root and the directory another user's: follow no link, and let that user read the file.
     remove(&temporary)?;
-    let mut file = fs::File::create_new(&temporary)?;
+    let mut file = ownership::create_file(&temporary, 0o644)?;
     file.set_permissions(fs::Permissions::from_mode(0o644))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;

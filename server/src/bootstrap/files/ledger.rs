@@ -15,7 +15,7 @@ use crate::storage::file::Disk;
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 use crate::storage::{DataDir, StorageError, small_file};
 
-const DIRECTORY: &str = "founding";
+pub(crate) const DIRECTORY: &str = "founding";
 const FILE: &str = "ledger";
 /// The file is `magic | version u32 | MessagePack with field names | checksum u32`.
 const MAGIC: &[u8; 8] = b"QuLedger";

@@ -4,6 +4,7 @@
 //! Nothing here writes. What a start would do is found out with the code of a start.
 //! [`Folders::lock`] keeps servers out while it reads, and fails if one runs.
 
+pub(crate) mod access;
 pub mod check;
 pub mod configuration;
 pub(crate) mod contents;

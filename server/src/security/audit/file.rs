@@ -5,11 +5,12 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use quorate_protocol::Zxid;
 
+use crate::system::ownership;
 use crate::system::rotating_file::{MODE, RotatingFile};
 
 /// The last records are looked for a zxid. A path may have a megabyte, but the last of so many has not.
@@ -28,10 +29,7 @@ impl LogFile {
             .parent()
             .filter(|folder| !folder.as_os_str().is_empty())
         {
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o750)
-                .create(folder)?;
+            ownership::create_directories(folder, 0o750)?;
         }
         let tail = read_tail(path)?;
         // The newest records must survive a rotation.
@@ -66,6 +64,7 @@ impl LogFile {
 
 /// Creates the file if it is missing.
 fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
+    ownership::ensure_file(path, MODE);
     let mut options = OpenOptions::new();
     options.read(true).append(true).create(true).mode(MODE);
     let mut file = options.open(path)?;

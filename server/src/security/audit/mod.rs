@@ -42,7 +42,7 @@ const BATCH_BYTES: usize = 64 << 10;
 const COMPLAINT_MS: i64 = 60_000;
 
 /// The default place in the data directory.
-const DEFAULT_FILE: [&str; 2] = ["audit", "audit.log"];
+pub(crate) const DEFAULT_FILE: [&str; 2] = ["audit", "audit.log"];
 
 /// Why a server that is to keep an audit log does not start.
 #[derive(Debug, thiserror::Error)]

@@ -1,0 +1,95 @@
+//! Chooses the user that `quorate check` acts as, and reports the files that this user cannot use.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use quorate_server::config::FullConfig;
+use quorate_server::internal::{AccessError, check_access};
+use rustix::process::geteuid;
+
+use super::service::Service;
+use crate::shared::users::{User, name_of};
+use crate::{Failure, platform};
+
+/// The user that will run the server, as far as that is known.
+pub(super) struct ServerUser {
+    service: Option<Service>,
+    /// Root runs the command, and nothing names the server's user.
+    is_assumed: bool,
+    /// The command no longer acts as its caller.
+    pub(super) is_switched: bool,
+}
+
+impl ServerUser {
+    /// Becomes that user, so that every later step has the server's permissions.
+    pub(super) fn enter(named: Option<&User>, file: &Path) -> Result<Self, Failure> {
+        let (service, caller) = (Service::of(file), geteuid());
+        let of_service = service.as_ref().and_then(Service::user);
+        let user = named.or(of_service.as_ref().filter(|_| caller.is_root()));
+        if let Some(user) = user.filter(|it| it.uid != caller.as_raw()) {
+            platform::become_user(user.uid, &user.groups).map_err(|error| {
+                failure!(Usage: "cannot check as user {} ({error}): run the command as that user, or as root on Linux",
+                    name_of(user.uid))
+            })?;
+        }
+        let is_assumed = user.is_none() && caller.is_root();
+        let is_service = of_service.map_or(0, |it| it.uid) == geteuid().as_raw();
+        let service = service.filter(|_| is_service);
+        Ok(Self {
+            service,
+            is_assumed,
+            is_switched: geteuid() != caller,
+        })
+    }
+
+    /// Returns the first reason why the server could not use its directories.
+    pub(super) fn error(&self, full: &FullConfig) -> Option<String> {
+        let config = &full.config;
+        let audit = config.authentication.audit.as_ref();
+        let optional = [&config.backup_dir, &full.extra.archive_dir];
+        let optional = optional.into_iter().chain(audit.map(|it| &it.file));
+        let mut written = [&config.data_dir, &config.log_dir]
+            .into_iter()
+            .chain(optional.flatten());
+        let forbidden = written.find_map(|it| self.service.as_ref()?.forbids(it));
+        forbidden.or_else(|| check_access(full).err().map(|it| explain(&it)))
+    }
+
+    /// Root can use any file, so its result says nothing about a server that runs as another user.
+    pub(super) fn warning(&self, data_dir: &Path) -> Option<String> {
+        let owner = data_dir.metadata().ok()?.uid();
+        (self.is_assumed && owner != 0).then(|| {
+            format!(
+                "file permissions were checked for root, but {} belongs to user {}: name the server's user with --user",
+                data_dir.display(),
+                name_of(owner)
+            )
+        })
+    }
+}
+
+/// The name of the user that this command acts as.
+pub(super) fn user_name() -> String {
+    name_of(geteuid().as_raw())
+}
+
+/// Adds the user and a remedy to an error.
+pub(crate) fn explain(error: &AccessError) -> String {
+    let (user, path) = (user_name(), error.path.display());
+    let remedy = match error.path.metadata() {
+        _ if error.source.kind() != std::io::ErrorKind::PermissionDenied => {
+            "correct the path, or mount a writable volume there".to_owned()
+        }
+        Err(_) => {
+            "create it for that user, and let that user enter its parent directories".to_owned()
+        }
+        Ok(found) if found.uid() == geteuid().as_raw() => format!("run `chmod u+rwX {path}`"),
+        Ok(found) => format!(
+            "it belongs to user {}, so run `chown {user} {path}`, and likewise for the server's other files",
+            name_of(found.uid())
+        ),
+    };
+    format!(
+        "user {user} {error}: {remedy}; or run the check as the server's user, if that is another one"
+    )
+}
