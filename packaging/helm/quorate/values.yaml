@@ -1,4 +1,4 @@
-# As a dependency, the chart also accepts `global`, and `enabled` for the parent's `condition`. It reads neither.
+# As a dependency, the chart also accepts `global`, and `enabled` for the parent's `condition`.
 
 # Number of servers. Change it with `helm upgrade`, never with `kubectl scale`, which does not update the list of
 # peers that every server needs.

@@ -200,6 +200,16 @@ Takes a list of the target, a prefix for the keys, and the source.
 {{- if or .Values.tls.clients .Values.tls.servers .Values.tls.serversMayBePlain .Values.tls.admin .Values.tls.metrics -}}true{{- end -}}
 {{- end -}}
 
+{{/* Whether this revision has the bootstrap Job. An upgrade that enables an optional dependency counts as its install. */}}
+{{- define "quorate.bootstraps" -}}
+{{- $servers := printf "%s-servers" (include "quorate.fullname" .) -}}
+{{- $isNew := .Release.IsInstall -}}
+{{- if and .Release.IsUpgrade .Values.enabled -}}
+{{- $isNew = empty (lookup "v1" "ConfigMap" .Release.Namespace $servers) -}}
+{{- end -}}
+{{- if and $isNew (.Values.bootstrap).enabled -}}true{{- end -}}
+{{- end -}}
+
 {{- define "quorate.bootstrapSecret" -}}
 {{ include "quorate.fullname" . }}-bootstrap
 {{- end -}}

@@ -2,7 +2,7 @@
 The one-time bootstrap. This is a plain Job and not a hook, because `helm install --wait` runs post-install hooks only
 after the pods are ready. The first upgrade deletes the Job and its token.
 */}}
-{{- if and .Release.IsInstall (.Values.bootstrap).enabled }}
+{{- if include "quorate.bootstraps" . }}
 {{- $template := include "quorate.bootstrapPod" . }}
 apiVersion: v1
 kind: Secret
