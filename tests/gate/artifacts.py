@@ -16,7 +16,7 @@ FILES = ROOT / "target/release-files"
 NOT_SHIPPED = [
     *("*.md", "docs", "tests", "*/tests/*", "*/src/test/*", "*_test.go", "bench", ".ci", ".config", ".github"),
     *("justfile", ".cargo/runner", "ruff.toml", "sdk/check", "sdk/conformance", "sdk/pages", "examples/try"),
-    *("packaging/try-*", "packaging/helm/check", "packaging/helm/play", "packaging/helm/rollout"),
+    *("packaging/try-*", "packaging/helm/check"),
 ]
 
 

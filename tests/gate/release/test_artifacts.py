@@ -147,11 +147,15 @@ def test_shipped_chart(run, files):
     assert run.output(helm, "template", "zk", chart) == run.output(helm, "template", "zk", "packaging/helm/quorate")
 
 
-def test_helm_chart(run, binary):
+def test_helm_chart(run):
     run.environment["PATH"] = f"{run.output('packaging/helm/fetch')}:{run.environment['PATH']}"
     run("packaging/helm/check")
-    run("packaging/helm/play", binary)
-    run("packaging/helm/rollout")
+
+
+def test_chart_rehearsal(run, binary, pytestconfig, arguments):
+    if pytestconfig.option.release:
+        run.environment["QUORATE_CHART"] = str(artifacts.find(artifacts.FILES, "*.tgz"))
+    run("python3 -m pytest tests/rehearsals/chart", *arguments, QUORATE_RELEASED=builds.released_binary(run, "ecd5ad7"))
 
 
 @pytest.mark.alone

@@ -1,0 +1,1 @@
+"""The rehearsal of the Helm chart. See README.md."""

@@ -1,0 +1,111 @@
+"""Upgrades of the chart and changes of its values, while a client holds a lock and writes."""
+
+import re
+import subprocess
+
+import pytest
+import yaml
+
+from tests.support.product import ROOT, USER_ENVIRONMENT
+
+from .control_plane import until
+from .release import CHART, INSTALL, commands
+from .workload import uninterrupted
+
+
+def settings_for(task):
+    """Returns the successive settings in a row of the installation page's table."""
+    [row] = [it for it in INSTALL.text.splitlines() if it.startswith(f"| {task} |")]
+    settings = re.findall(r"`(\S+=\S+)`", row)
+    assert settings, row
+    return settings
+
+
+def has_the_listed_members(release):
+    listed = release.get("configmaps/zk-quorate-servers")["data"]["lines"].split()
+    text = release.pods()[0].container.execute(["quorate", "get", "/zookeeper/config"]).stdout.decode()
+    return set(re.findall(r"server\.\S+", text.replace(":participant", "").replace("0.0.0.0:", ""))) == set(listed)
+
+
+def test_scaling_restarts_no_pod_and_peer_tls_needs_no_downtime(release):
+    def apply(settings, restarts):
+        for setting in settings:
+            before = release.uids()
+            release.upgrade(f"--set {setting}")
+            release.settle()
+            until("the membership follows", lambda: has_the_listed_members(release))
+            await_writes()
+            assert {old != new for old, new in zip(before, release.uids(), strict=False)} == {restarts}, setting
+
+    release.create_certificate()
+    release.install("--set replicas=1,tls.secretName=tls")
+    with uninterrupted(release.node) as await_writes:
+        apply(["replicas=3", *settings_for("Scale up")], restarts=False)
+        apply(["podAnnotations.restart=1"], restarts=True)
+        apply(settings_for("Scale down"), restarts=False)
+        apply(settings_for("Enable TLS between servers"), restarts=True)
+
+
+def test_each_running_pod_gets_a_backup_claim(release):
+    def pods_to_replace(notes):
+        return re.findall(r"delete pod (\S+)", notes)
+
+    release.install()
+    with uninterrupted(release.node):
+        orphan, upgrade, *rest = commands("A claim for each pod")
+        release.run(orphan)
+        assert pods_to_replace(release.run(upgrade)) == ["zk-quorate-0", "zk-quorate-1", "zk-quorate-2"]
+        for command in rest:
+            release.run(command)
+        volumes = {it.volumes["backups"] for it in release.pods()}
+        assert len(volumes) == 3
+        until("every pod has a backup", lambda: all(list(it.glob("*.tar")) for it in volumes))
+        assert not pods_to_replace(release.run(upgrade))
+        release.run("kubectl delete pod zk-quorate-2")
+        release.settle()
+
+
+@pytest.mark.parametrize("flags", ["--reuse-values", "--values=values.yaml"])
+def test_a_release_of_chart_0_4_0_keeps_its_data_and_settings(release, flags):
+    assert "QUORATE_RELEASED" in USER_ENVIRONMENT, "set QUORATE_RELEASED to the binary of 0.4.0"
+    release.node.image.binaries["0.4.0"] = USER_ENVIRONMENT["QUORATE_RELEASED"]
+    release.chart = release.directory / "released.tgz"
+    archive = ["git", "archive", f"--output={release.chart}", "ecd5ad7:packaging/helm", "quorate"]
+    subprocess.run(archive, cwd=ROOT, check=True)
+    values = {
+        "config": {"quorate.historyHours": 24, "snapCount": 1_000_000},
+        "backup": {"enabled": True},
+        "metrics": {"serviceMonitor": {"enabled": True}},
+    }
+    if flags != "--reuse-values":
+        # An operator's own /tmp must not collide with the chart's.
+        values["extraVolumes"] = [{"name": "tmp", "emptyDir": {}}]
+        values["extraVolumeMounts"] = [{"name": "tmp", "mountPath": "/tmp"}]
+    (release.directory / "values.yaml").write_text(yaml.safe_dump(values))
+    release.install("--values=values.yaml")
+    release.create("kept")
+
+    def monitoring():
+        found = yaml.safe_load(release.run("kubectl get servicemonitors,prometheusrules,services --output=yaml"))
+        return [(it["metadata"]["name"], it["spec"]) for it in found["items"]]
+
+    before, monitoring_before = release.pods(), monitoring()
+    release.chart = CHART
+    with uninterrupted(release.node):
+        release.run(f"helm upgrade zk packaging/helm/quorate {flags}")
+        release.settle()
+    release.expect("kept")
+    assert monitoring() == monitoring_before
+    for old, new in zip(before, release.pods(), strict=True):
+        assert not new.main["image"].endswith(":0.4.0")
+        assert (new.security, new.main["env"]) == (old.security, old.main["env"])
+        assert [it["mountPath"] for it in new.main["volumeMounts"]].count("/tmp") == 1
+    release.follow("Enable alerts")
+
+
+def test_a_release_that_bootstrapped_implicitly_keeps_its_ensemble(release):
+    release.install("--set bootstrap.enabled=false,config.db.autocreate=true")
+    release.create("kept")
+    release.run("helm upgrade zk packaging/helm/quorate --reset-values")
+    release.settle()
+    release.expect("kept")
