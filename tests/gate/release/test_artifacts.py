@@ -144,7 +144,9 @@ def test_shipped_libraries(run, files):
 def test_shipped_chart(run, files):
     helm, chart = ROOT / run.output("packaging/helm/fetch") / "helm", artifacts.find(files, "*.tgz")
     run(helm, "lint", "--strict", chart)
-    assert run.output(helm, "template", "zk", chart) == run.output(helm, "template", "zk", "packaging/helm/quorate")
+    # A first installation would render a random bootstrap token.
+    render = [helm, "template", "--is-upgrade", "zk"]
+    assert run.output(*render, chart) == run.output(*render, "packaging/helm/quorate")
 
 
 def test_helm_chart(run):
