@@ -91,7 +91,7 @@ pub struct Certificate<'a> {
     pub not_after: i64,
     pub(crate) key: PublicKey<'a>,
     /// Validated by `parse`.
-    extensions: Reader<'a>,
+    pub(crate) extensions: Reader<'a>,
 }
 
 /// A `SubjectPublicKeyInfo`.
@@ -267,14 +267,14 @@ impl<'a> Certificate<'a> {
     }
 }
 
-struct Extension<'a> {
-    id: &'a [u8],
+pub(crate) struct Extension<'a> {
+    pub(crate) id: &'a [u8],
     is_critical: bool,
-    value: &'a [u8],
+    pub(crate) value: &'a [u8],
 }
 
 impl<'a> Extension<'a> {
-    fn read(all: &mut Reader<'a>) -> Result<Self, Malformed> {
+    pub(crate) fn read(all: &mut Reader<'a>) -> Result<Self, Malformed> {
         let mut fields = all.enter(tag::SEQUENCE)?;
         Ok(Self {
             id: fields.take(tag::OID)?,

@@ -18,6 +18,7 @@ mod pem;
 mod policies;
 mod refusal;
 mod restrictions;
+mod revocation_list;
 mod subject;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ mod trust;
 pub mod internal {
     pub use crate::names::uri_of;
     pub use crate::pem::Pem;
+    pub use crate::revocation_list::RevocationList;
 }
 
 pub use self::certificate::{Certificate, Purpose};

@@ -4,15 +4,20 @@ use std::collections::HashSet;
 use std::sync::{PoisonError, RwLock};
 
 use crate::certificate::Certificate;
-use crate::der::{Malformed, Reader, tag};
+use crate::der::Malformed;
 use crate::names::common_name_of;
 use crate::refusal::{Reason, Refusal};
+use crate::revocation_list::{RevocationList, without_padding};
 
 /// The serial numbers in certificate revocation lists (RFC 5280, section 5.1).
 ///
 /// A list comes from the operator and can only reject certificates, so its signature, issuer and dates are not checked.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Revoked(HashSet<Vec<u8>>);
+pub struct Revoked {
+    serials: HashSet<Vec<u8>>,
+    /// Lists that apply only to the certificates of their own issuer.
+    scoped: Vec<RevocationList>,
+}
 
 impl Revoked {
     /// Adds the serial numbers of one list in DER, which must be all of `bytes`.
@@ -21,38 +26,24 @@ impl Revoked {
     ///
     /// [`Malformed`]: the bytes are not a complete revocation list.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
-        let mut all = Reader::new(bytes);
-        let mut list = all.enter(tag::SEQUENCE)?;
-        let mut fields = list.enter(tag::SEQUENCE)?;
-        let _version = fields.take_if(tag::INTEGER)?;
-        let _algorithm = fields.take(tag::SEQUENCE)?;
-        let _issuer = fields.take(tag::SEQUENCE)?;
-        let _this_update = take_time(&mut fields)?.ok_or(Malformed)?;
-        let _next_update = take_time(&mut fields)?;
-        let entries = fields.take_if(tag::SEQUENCE)?.unwrap_or_default();
-        let _extensions = fields.take_if(tag::context(0))?;
-        if !fields.is_empty() || !all.is_empty() {
-            return Err(Malformed);
-        }
-        let serials = Reader::new(entries).each(|entries| {
-            let serial = entries.enter(tag::SEQUENCE)?.take(tag::INTEGER)?;
-            Ok(without_padding(serial).to_vec())
-        })?;
-        self.0.extend(serials);
+        self.add_for_all_issuers(&RevocationList::parse(bytes)?);
         Ok(())
     }
-}
 
-fn take_time<'a>(fields: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
-    match fields.take_if(tag::UTC_TIME)? {
-        None => fields.take_if(tag::GENERALIZED_TIME),
-        time => Ok(time),
+    #[doc(hidden)]
+    pub fn add_for_all_issuers(&mut self, list: &RevocationList) {
+        self.serials.extend(list.serials.iter().cloned());
     }
-}
 
-fn without_padding(serial: &[u8]) -> &[u8] {
-    let zeros = serial.iter().take_while(|byte| **byte == 0).count();
-    &serial[zeros..]
+    #[doc(hidden)]
+    pub fn add_for_its_issuer(&mut self, list: RevocationList) {
+        self.scoped.push(list);
+    }
+
+    fn contains(&self, certificate: &Certificate<'_>) -> bool {
+        self.serials.contains(without_padding(certificate.serial))
+            || self.scoped.iter().any(|list| list.revokes(certificate))
+    }
 }
 
 /// What a certificate must satisfy in addition to being trusted. The default restricts nothing.
@@ -89,7 +80,7 @@ impl Restrictions {
     ) -> Result<(), Refusal> {
         let revoked = self.revoked.read().unwrap_or_else(PoisonError::into_inner);
         let mut chain = std::iter::once(shown).chain(others);
-        if let Some(found) = chain.find(|it| revoked.0.contains(without_padding(it.serial))) {
+        if let Some(found) = chain.find(|it| revoked.contains(it)) {
             return Err(Refusal::new(found, Reason::Revoked));
         }
         let not_allowed = |kind, allowed: &[String]| {

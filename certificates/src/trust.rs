@@ -235,6 +235,8 @@ pub struct Visitors {
     /// What their certificate has to be for. Servers show each other the one that they have at their ports: it has to be
     /// one for servers, so that no client gets in with its own. Authorities for the public sign no others anyway.
     purpose: Purpose,
+    /// A certificate for clients is accepted whatever `purpose` is.
+    accepts_clients: bool,
 }
 
 impl Visitors {
@@ -243,6 +245,17 @@ impl Visitors {
             trust,
             is_mandatory,
             purpose,
+            accepts_clients: false,
+        }
+    }
+
+    /// Sets whether certificates that are valid only for clients are accepted too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepting_clients(self, accepts_clients: bool) -> Self {
+        Self {
+            accepts_clients,
+            ..self
         }
     }
 }
@@ -262,7 +275,10 @@ impl ClientCertVerifier for Visitors {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let checked = self.trust.check(shown, others, self.purpose, now);
+        let checked = match self.trust.check(shown, others, self.purpose, now) {
+            Err(_) if self.accepts_clients => self.trust.check(shown, others, Purpose::Client, now),
+            checked => checked,
+        };
         checked.map_err(Refusal::into_error)?;
         Ok(ClientCertVerified::assertion())
     }

@@ -30,7 +30,8 @@ const UNREAD_VARIABLES: [&str; 10] = [
 const UNREAD_FILES: [&str; 2] = ["java.env", "zookeeper-env.sh"];
 
 /// Properties without the prefix `zookeeper.` that ZooKeeper reads.
-const OTHERS: [&str; 8] = [
+const OTHERS: [&str; 9] = [
+    "com.sun.net.ssl.checkRevocation",
     "java.security.auth.login.config",
     "java.security.krb5.conf",
     "java.security.krb5.realm",

@@ -5,9 +5,8 @@
 //! of them, and a `myid` in the data directory instead of `ZOO_MY_ID`. All that `quorate serve` takes counts more.
 
 use std::env;
-use std::fs::{self, DirBuilder, DirEntry};
+use std::fs::{self, DirEntry};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quorate_server::config::{Config, ConfigError, ConfigWarning, FullConfig, Override};
@@ -213,9 +212,14 @@ fn addresses(settings: &[Override]) -> Vec<Override> {
     let files: Vec<String> = files.collect();
     let lines = files.iter().flat_map(|file| serve::server_lines(file));
     let lines = of("quorate.server").map(|it| &*it.value).chain(lines);
-    let clients: Vec<&str> = lines.filter_map(|line| line.split(';').nth(1)).collect();
-    // Where there is a port for TLS, only what names another one asks for that.
-    let is_for_tls = has("secureClientPort") && !has("clientPort") && clients.is_empty();
+    let ports = lines
+        .map(|line| [1, 2].map(|at| line.split(';').nth(at).filter(|it| !it.trim().is_empty())));
+    let ports: Vec<[Option<&str>; 2]> = ports.collect();
+    let clients: Vec<&str> = ports.iter().filter_map(|[plain, _]| *plain).collect();
+    // An address would open the plaintext port of a server that has only a TLS port.
+    let has_tls_only_line = ports.iter().any(|it| matches!(it, [None, Some(_)]));
+    let is_for_tls = !has("clientPort")
+        && (has_tls_only_line || (has("secureClientPort") && clients.is_empty()));
     let mut addresses = vec![all("admin.serverAddress")];
     // It would count more than a server line.
     if !is_for_tls && !clients.iter().any(|client| client.contains(':')) {
@@ -354,7 +358,7 @@ fn is_host(name: &str, own: &str) -> bool {
 
 /// Makes the folder for a server's data, where there is none: nobody else may look into it.
 pub(super) fn make_data_dir(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
+    quorate_server::internal::create_directories(path, 0o700)
 }
 
 /// A file that is there is whole.
@@ -370,6 +374,15 @@ mod tests {
     use super::*;
 
     const RANDOM: &str = "3ec1d0e96bc2cbf1f6ed1c5ae4ae4a0dbb7d39f52cc7bb3e1a25e92f11c3e8d4";
+
+    #[test]
+    fn a_server_line_with_only_a_tls_port_opens_no_plaintext_port() {
+        for (line, is_opened) in [("1=a:1:2;;2281", false), ("1=a:1:2;2181;2281", true)] {
+            let added = addresses(&[setting("quorate.server", line, String::new())]);
+            let has_address = added.iter().any(|it| it.key == "clientPortAddress");
+            assert_eq!(has_address, is_opened, "{line}");
+        }
+    }
 
     #[test]
     fn a_volume_that_only_its_image_has_asked_for_is_nobodys() {

@@ -317,7 +317,7 @@ fn as_client(mut settings: TlsSettings) -> TlsSettings {
             password_path: flag("passwordPath").map(PathBuf::from),
         })
     };
-    if let Some(key_store) = store("keyStore") {
+    if let Some(key_store) = store("client.keyStore").or_else(|| store("keyStore")) {
         settings.key_store = key_store;
     }
     settings.trust_store = store("trustStore").or(settings.trust_store);

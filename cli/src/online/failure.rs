@@ -94,7 +94,7 @@ fn of_login(fault: LoginFault) -> String {
     match fault {
         LoginFault::Required => {
             "the server requires authentication: log in with --auth sasl:user:password or --auth @FILE, or use a \
-             scheme from its enforce.auth.schemes"
+             scheme from its enforce.auth.schemes; if it has ssl.clientIdentity=uri, a certificate needs exactly one URI name"
                 .to_owned()
         }
         LoginFault::NoUsers => format!("{fault}; remove the SASL login from --auth"),

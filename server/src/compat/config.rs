@@ -494,6 +494,14 @@ impl Config {
         for (key, is_set) in [
             ("admin.forceHttps", settings.admin.is_tls_only),
             ("ssl.clientIdentity", settings.identifies_by_uri),
+            (
+                "ssl.quorum.server.trustStore.location",
+                settings
+                    .tls
+                    .peers
+                    .as_ref()
+                    .is_some_and(|it| it.outgoing_trust_store.is_some()),
+            ),
         ] {
             if is_set {
                 let place = Place::Setting { name: key.into() };

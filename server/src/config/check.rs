@@ -6,9 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use super::error::{ConfigError, Note, Place, quotable};
+use super::kind::Value;
 use super::member::{Member, Role};
 use super::my_id::read_my_id;
-use super::raw::RawSettings;
+use super::raw::{RawSettings, Setting};
 use super::value::At;
 use super::{DEFAULT_CLIENT_PORT, DEFAULT_DATA_DIR, FourLetterWords, TlsSetup, exposure};
 use crate::storage::DataDir;
@@ -153,6 +154,50 @@ fn warn_about_role(set: &mut RawSettings, id: u8) {
             format!("contradicts the role in the server.N line, which takes precedence ({place})");
         set.warn(&peer.place.clone(), Note::Disagreement(note));
     }
+}
+
+/// Sets `secureClientPort` and its address from this server's line. Flags and variables take precedence; a line of the file
+/// must agree, as in ZooKeeper (`QuorumPeerConfig.setupSecureClientPort`).
+pub(super) fn adopt_secure_address(
+    set: &mut RawSettings,
+    server_id: u8,
+) -> Result<(), ConfigError> {
+    const PORT: &str = "secureClientPort";
+    const HOST: &str = "secureClientPortAddress";
+    let Some(At {
+        value: listed,
+        place,
+    }) = set.secure_addresses.remove(&server_id)
+    else {
+        return Ok(());
+    };
+    let mut values = vec![(
+        PORT,
+        Value::Number(listed.port.into()),
+        set.set_number(PORT) == Some(listed.port),
+    )];
+    if let Some(host) = &listed.host {
+        let configured = resolve(&set.text(HOST), &set.place(HOST))?;
+        let agrees =
+            configured.is_unspecified() || resolve(host, &place).is_ok_and(|it| it == configured);
+        values.push((HOST, Value::Text(host.clone()), agrees));
+    }
+    for (key, value, agrees) in values {
+        match set.place(key) {
+            Place::Setting { .. } => {}
+            line @ Place::Line { .. } if !agrees => {
+                return Err(line.invalid(format!(
+                    "conflicts with {listed} at {place}: remove one of them"
+                )));
+            }
+            _ => set.made.push(Setting {
+                key: key.to_owned(),
+                place: place.clone(),
+                value,
+            }),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the address of the client port. If only `secureClientPort` is set, it is that port, and `tls` records this.

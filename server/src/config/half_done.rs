@@ -11,10 +11,13 @@ type Wish = (&'static [&'static str], fn(&Settings) -> bool, &'static str);
 
 #[rustfmt::skip]
 const WISHES: &[Wish] = &[
-    (&["ssl.keyStore.location", "ssl.trustStore.location"], |config| config.tls.client.is_some() || admin_uses(config, TlsPort::Client),
+    (&["ssl.keyStore.location", "ssl.trustStore.location", "ssl.server.trustStore.location"], |config| config.tls.client.is_some() || admin_uses(config, TlsPort::Client),
         "client connections are not encrypted: add secureClientPort=2281, or client.portUnification=true"),
     (&["ssl.quorum.keyStore.location", "ssl.quorum.trustStore.location"], |config| config.tls.peers.is_some() || admin_uses(config, TlsPort::Peer) && !config.is_ensemble(),
         "peer connections are not encrypted: set portUnification=true on all servers, and then sslQuorum=true"),
+    (&["ssl.quorum.server.trustStore.location", "ssl.quorum.client.keyStore.location"],
+        |config| config.tls.peers.as_ref().is_some_and(|it| !it.is_unauthenticated),
+        "peers do not authenticate each other: set sslQuorum=true, without ssl.quorum.allowUnauthenticated"),
     (&["admin.portUnification"], |config| config.admin.tls.is_some(),
         "the admin port does not accept TLS: set ssl.quorum.keyStore.location, and with admin.needClientAuth also \
          ssl.quorum.trustStore.location"),
@@ -25,7 +28,8 @@ const WISHES: &[Wish] = &[
         |config| config.metrics_https.is_some(),
         "the metrics port is not encrypted: add metricsProvider.httpsPort"),
     (&["ssl.crlFile"], |config| !config.admin.tls.as_ref().is_some_and(lacks_revocations),
-        "the admin port has another trust store, so it does not use this list (the client ports do): set ssl.quorum.crlFile"),
+        "the admin port has another trust store, so it does not use this list (the client ports do): set ssl.quorum.crlFile, \
+         or admin.ssl.crlFile with admin.ssl.trustStore.location"),
     (&["ssl.crlFile"], |config| !config.metrics_https.as_ref().is_some_and(|it| lacks_revocations(&it.tls)),
         "the metrics port has another trust store, so it does not use this list (the client ports do): set \
          metricsProvider.ssl.crlFile"),

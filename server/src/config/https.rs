@@ -1,7 +1,6 @@
 //! TLS on the admin port and the metrics port, with ZooKeeper's keys.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use super::error::ConfigError;
 use super::monitoring;
@@ -11,6 +10,8 @@ use super::value::list;
 
 pub(super) const FORCE_HTTPS: &str = "admin.forceHttps";
 const NEED_CLIENT_AUTH: &str = "admin.needClientAuth";
+const ADMIN_PREFIX: &str = "admin.ssl.";
+const ADMIN_TRUST_STORE: &str = "admin.ssl.trustStore.location";
 pub(super) const HTTPS_PORT: &str = "metricsProvider.httpsPort";
 pub(super) const METRICS_PREFIX: &str = "metricsProvider.ssl.";
 
@@ -35,18 +36,57 @@ fn admin_key_store(set: &RawSettings) -> Option<(TlsPort, Store)> {
 
 /// Returns true if the admin port verifies client certificates with the keys of `port`.
 pub(super) fn admin_verifies_with(set: &RawSettings, port: TlsPort) -> bool {
-    set.is(NEED_CLIENT_AUTH) && admin_key_store(set).is_some_and(|(own, _)| own == port)
+    set.is(NEED_CLIENT_AUTH)
+        && set.path(ADMIN_TRUST_STORE).is_none()
+        && admin_key_store(set).is_some_and(|(own, _)| own == port)
 }
 
-/// Returns the client port's revocation list if `trust_store` is its trust store too. Serial numbers are unique only within a CA.
-fn shared_crl_file(set: &RawSettings, trust_store: Option<&Store>) -> Option<PathBuf> {
-    let of_clients = Store::new(set, "ssl.trustStore")?;
-    set.path("ssl.crlFile")
-        .filter(|_| trust_store.is_some_and(|it| it.path == of_clients.path))
+/// Gives a port without a revocation list that of the client port, if they share a trust store. Serial numbers are unique only
+/// within a CA.
+fn with_shared_crl_file(set: &RawSettings, mut settings: TlsPortSettings) -> TlsPortSettings {
+    let keys = ["ssl.trustStore.location", "ssl.server.trustStore.location"];
+    let is_shared = |store: &Store| {
+        keys.iter()
+            .any(|key| set.path(key).as_ref() == Some(&store.path))
+    };
+    if settings.crl_file.is_none()
+        && settings.client_auth != ClientAuth::None
+        && settings.trust_store.as_ref().is_some_and(is_shared)
+    {
+        settings.crl_file = set.path("ssl.crlFile");
+        settings.crl_prefix = Some(TlsPort::Client.prefix());
+    }
+    settings
+}
+
+/// Returns the names that `key` allows. None means any name.
+fn allowed_names(set: &RawSettings, key: &'static str) -> Result<Vec<String>, ConfigError> {
+    match set.set_text(key) {
+        Some(text) if list(text).next().is_none() => Err(set
+            .place(key)
+            .invalid("lists no name: separate names with commas")),
+        text => Ok(list(text.unwrap_or_default()).collect()),
+    }
+}
+
+/// Rejects `admin.ssl.*` keys that the other settings would leave without effect.
+fn check_admin_keys(set: &RawSettings) -> Result<(), ConfigError> {
+    let is_enforced = set.path(ADMIN_TRUST_STORE).is_some()
+        && set.is(NEED_CLIENT_AUTH)
+        && admin_key_store(set).is_some();
+    let mut given = set.made.iter().filter(|it| it.value.text() != Some(""));
+    match given.find(|it| it.key.starts_with(ADMIN_PREFIX)) {
+        Some(setting) if !is_enforced && set.is("admin.enableServer") => Err(setting.place.invalid(format!(
+            "cannot be enforced: set all of {FORCE_HTTPS}=true, {NEED_CLIENT_AUTH}=true, ssl.quorum.keyStore.location and \
+             {ADMIN_TRUST_STORE}, or remove the setting"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Returns `None` if the admin port does not accept TLS.
 pub(super) fn admin(set: &RawSettings) -> Result<Option<TlsPortSettings>, ConfigError> {
+    check_admin_keys(set)?;
     let is_forced = set.is(FORCE_HTTPS) && set.is("admin.enableServer");
     // Without its files, `admin.portUnification` causes only a warning, as it always has.
     let missing = |key: &'static str, what: String| match is_forced {
@@ -66,6 +106,16 @@ pub(super) fn admin(set: &RawSettings) -> Result<Option<TlsPortSettings>, Config
         client_auth: ClientAuth::Need,
         ..TlsPortSettings::read(set, port, key_store)
     };
+    if let Some(store) = Store::new(set, "admin.ssl.trustStore") {
+        settings.trust_store = Some(store);
+        settings.crl_file = set.path("admin.ssl.crlFile");
+        (settings.trust_prefix, settings.crl_prefix) = (Some(ADMIN_PREFIX), Some(ADMIN_PREFIX));
+        settings.allowed_common_names = allowed_names(set, "admin.ssl.allowedCommonNames")?;
+        settings.allowed_hosts = allowed_names(set, "admin.ssl.allowedHostnames")?;
+    } else if port == TlsPort::Client {
+        // With the peers' keys, it uses `ssl.quorum.trustStore` in any case, as ZooKeeper's `JettyAdminServer` does.
+        settings.use_directional_stores(set);
+    }
     if !set.is(NEED_CLIENT_AUTH) {
         settings.client_auth = ClientAuth::None;
         (settings.trust_store, settings.crl_file) = (None, None);
@@ -75,10 +125,8 @@ pub(super) fn admin(set: &RawSettings) -> Result<Option<TlsPortSettings>, Config
             port.prefix()
         );
         return missing(NEED_CLIENT_AUTH, what);
-    } else if settings.crl_file.is_none() {
-        settings.crl_file = shared_crl_file(set, settings.trust_store.as_ref());
     }
-    Ok(Some(settings))
+    Ok(Some(with_shared_crl_file(set, settings)))
 }
 
 impl MetricsHttps {
@@ -111,20 +159,13 @@ impl MetricsHttps {
                 "cannot be enforced, because this port requests no certificates: require them, or remove the setting",
             ));
         }
-        let verified_with = trust_store
-            .as_ref()
-            .filter(|_| client_auth != ClientAuth::None);
-        let crl_file = crl_file.or_else(|| shared_crl_file(set, verified_with));
         let names = |key: &'static str| {
-            match set.set_text(key) {
-            Some(_) if client_auth != ClientAuth::Need => Err(set.place(key).invalid(
-                "cannot be enforced, because this port does not require certificates: require them, or remove the setting",
-            )),
-            Some(text) if list(text).next().is_none() => {
-                Err(set.place(key).invalid("lists no name: separate names with commas"))
+            if set.last(key).is_some() && client_auth != ClientAuth::Need {
+                return Err(set.place(key).invalid(
+                    "cannot be enforced, because this port does not require certificates: require them, or remove the setting",
+                ));
             }
-            text => Ok(list(text.unwrap_or_default()).collect()),
-        }
+            allowed_names(set, key)
         };
         let allowed_common_names = names("metricsProvider.ssl.allowedCommonNames")?;
         let allowed_hosts = names("metricsProvider.ssl.allowedHostnames")?;
@@ -137,18 +178,21 @@ impl MetricsHttps {
         let suites = set.set_text(&key("ciphersuites"));
         Ok(Some(Self {
             address,
-            tls: TlsPortSettings {
-                http: Some(HttpPort::Metrics),
-                trust_store,
-                client_auth,
-                crl_file,
-                allowed_common_names,
-                allowed_hosts,
-                tls12: versions.is_none_or(|versions| versions.contains(TLS_1_2)),
-                tls13: versions.is_none_or(|versions| versions.contains(TLS_1_3)),
-                cipher_suites: suites.map(|names| list(names).collect()),
-                ..TlsPortSettings::with_defaults(TlsPort::Client, key_store)
-            },
+            tls: with_shared_crl_file(
+                set,
+                TlsPortSettings {
+                    http: Some(HttpPort::Metrics),
+                    trust_store,
+                    client_auth,
+                    crl_file,
+                    allowed_common_names,
+                    allowed_hosts,
+                    tls12: versions.is_none_or(|versions| versions.contains(TLS_1_2)),
+                    tls13: versions.is_none_or(|versions| versions.contains(TLS_1_3)),
+                    cipher_suites: suites.map(|names| list(names).collect()),
+                    ..TlsPortSettings::with_defaults(TlsPort::Client, key_store)
+                },
+            ),
         }))
     }
 }

@@ -1,7 +1,7 @@
 //! The one declaration of each setting: its key, flag, variable, type, default and help.
 //!
 //! Parsing, spelling corrections, the flags of `quorate serve` and the tables of `docs/configuration.md` are all derived
-//! from it. Sources: ZooKeeper's administrator's guide of 3.9, "Configuration Parameters", and its sample `zoo.cfg`s.
+//! from it. Sources: ZooKeeper's administrator's guide of 3.10, "Configuration Parameters", and its sample `zoo.cfg`s.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -216,6 +216,17 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("ssl.keyStore.type ssl.trustStore.type ssl.quorum.keyStore.type ssl.quorum.trustStore.type",
             Of(tls::store_type), "",
             "Ignored, because the format is detected from the file's contents. `BCFKS` is rejected."),
+        key("ssl.server.trustStore.location ssl.quorum.server.trustStore.location", File, "",
+            "Trust store that [verifies incoming connections](security.md#separate-stores-for-each-direction), in place of \
+             `ssl.trustStore` or `ssl.quorum.trustStore`."),
+        key("ssl.quorum.client.keyStore.location", File, "",
+            "Key store with which this server connects to its peers, in place of `ssl.quorum.keyStore`."),
+        key("ssl.server.trustStore.password ssl.quorum.server.trustStore.password ssl.quorum.client.keyStore.password",
+            Password, "", "Password of the store."),
+        key("ssl.server.trustStore.passwordPath ssl.quorum.server.trustStore.passwordPath \
+             ssl.quorum.client.keyStore.passwordPath", File, "", "File that contains the password."),
+        key("ssl.server.trustStore.type ssl.quorum.server.trustStore.type ssl.quorum.client.keyStore.type",
+            Of(tls::store_type), "", "Ignored, like `ssl.keyStore.type`."),
         key("client.certReload sslQuorumReloadCertFiles", Switch, "true",
             "Reload certificates and keys automatically when their files change. With `false`, changes take \
              effect on SIGHUP or a restart."),
@@ -259,6 +270,9 @@ pub(super) const TABLES: &[&[Key]] = &[
             Off("online checking of certificate revocation is",
                 "remove the line, and set ssl.crlFile or ssl.quorum.crlFile, or use short-lived certificates"), "false",
             "`true` is rejected: the server does not download revocation lists or query OCSP responders."),
+        key("com.sun.net.ssl.checkRevocation", Text, "false",
+            "The JVM's default for `ssl.crl` and `ssl.quorum.crl`. With `true`, a client or peer port that verifies \
+             certificates needs its `crlFile`, or `crl=false`."),
         key("ssl.context.supplier.class",
             Refused(JAVA_CLASS, "set ssl.keyStore.location and ssl.trustStore.location instead"), "",
             "Rejected: Quorate cannot load a Java class that supplies the TLS context."),
@@ -342,11 +356,19 @@ pub(super) const TABLES: &[&[Key]] = &[
              closes the probes, metrics and console on the admin port."),
         key("admin.forceHttps", Switch, "false",
             "With `true`, the admin port [accepts only TLS](security.md#tls-on-the-admin-and-metrics-ports), configured by \
-             the `ssl.quorum.*` keys, or by the `ssl.*` keys if only those name a key store."),
+             the `ssl.quorum.*` keys, or by the `ssl.*` keys if only those name a key store. Probes from loopback may use \
+             plaintext."),
         key("admin.portUnification", Switch, "false",
             "With `true`, the admin port accepts both TLS and plaintext, unless `admin.forceHttps` is set."),
         key("admin.needClientAuth", Switch, "false",
             "With `true`, TLS clients of the admin port need a trusted certificate, except for the health probes."),
+        key("admin.ssl.trustStore.location", File, "",
+            "CA certificates for `admin.needClientAuth`. If set, the `admin.ssl.*` keys replace the trust store, revocation \
+             lists and allowed names that the admin port otherwise shares with another port."),
+        key("admin.ssl.trustStore.password", Password, "", "Password of the store."),
+        key("admin.ssl.trustStore.passwordPath admin.ssl.crlFile", File, "", "Files of the admin port, as for the `ssl.*` keys."),
+        key("admin.ssl.allowedCommonNames admin.ssl.allowedHostnames", Text, "",
+            "Like the `ssl.` keys of the same names, for clients of the admin port."),
     ],
     // Metrics.
     &[
@@ -397,7 +419,8 @@ pub(super) const TABLES: &[&[Key]] = &[
     // Ensemble.
     &[
         key("server.N", Member, "none (standalone)",
-            "One line per server: `host:port:port[:role][;[clientHost:]clientPort]`. The first port is the peer \
+            "One line per server: `host:port:port[:role][;[host:]clientPort][;[host:]secureClientPort]`, with `;;` before a \
+             TLS port alone. The first port is the peer \
              port; the second (ZooKeeper's election port) is unused. The role is `participant` or `observer`."),
         key("quorate.server", Member, "",
             "`N=host:port:port`, equivalent to a `server.N` line. These entries replace all `server.N` lines in \
@@ -570,6 +593,9 @@ pub(super) const TABLES: &[&[Key]] = &[
             "the server verifies tickets with its keytab, and never contacts a KDC"),
         ignored("quorum.auth.* quorum.cnxn.threads.size",
             "SASL between servers is not supported; use sslQuorum=true"),
+        ignored("ssl.client.keyStore.*", "only clients use this store; for connections to peers, set ssl.quorum.client.keyStore.location"),
+        ignored("letAnySaslUserDoX", "a sasl entry in an ACL matches only the user that it names; add an entry for each user"),
+        ignored("multiRead.*", "requests and responses are limited by jute.maxbuffer and quorate.outboxBytesMax"),
         ignored("version", "the server assigns configuration versions itself"),
         ignored("audit.impl.class",
             "Java audit classes are not supported; the audit log is a file with one JSON object per line"),

@@ -63,11 +63,30 @@ const FORM: &str = "expected host:quorumPort:electionPort[:role][;[clientHost:]c
                     zk1.example.com:2888:3888;2181";
 
 impl Member {
+    /// Parses a line of the configuration, which may end in `;[host:]secureClientPort` as in ZooKeeper 3.10. That address is
+    /// not part of the membership, because earlier releases could not read it.
+    pub(super) fn parse_configured(
+        id: u8,
+        text: &str,
+    ) -> Result<(Self, Option<ClientAddress>), String> {
+        let mut parts = text.splitn(3, ';').map(str::trim);
+        let member = Self::parse(id, parts.next().unwrap_or_default())?;
+        let mut address = || {
+            parts
+                .next()
+                .filter(|it| !it.is_empty())
+                .map(ClientAddress::parse)
+                .transpose()
+        };
+        let (client, secure) = (address()?, address()?);
+        Ok((Self { client, ..member }, secure))
+    }
+
     pub fn parse(id: u8, text: &str) -> Result<Self, String> {
         let (peers, client) = match text.split_once(';') {
             // ZooKeeper 3.10 has a second one there.
             Some((_, client)) if client.contains(';') => {
-                return Err("a TLS client port cannot be set in a server.N line: remove it, and set secureClientPort on \
+                return Err("a TLS client port cannot be set by reconfig: remove it, and set secureClientPort on \
                      that server"
                     .to_owned());
             }

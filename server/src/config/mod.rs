@@ -10,6 +10,7 @@
 //! Parameters". Differences are noted at the fields.
 
 mod admin;
+mod admission;
 mod authentication;
 mod check;
 mod encoding;

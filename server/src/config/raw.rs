@@ -12,7 +12,7 @@ use super::Override;
 use super::error::{ConfigError, ConfigWarning, Note, Place};
 use super::keys;
 use super::kind::{Kind, Value};
-use super::member::Member;
+use super::member::{ClientAddress, Member};
 use super::properties::{self, Entry};
 use super::spelling::{self, KeyCorrection, is_membership, plain};
 use super::value::{At, bare, parse_server_id};
@@ -29,6 +29,8 @@ pub(super) struct RawSettings {
     pub(super) made: Vec<Setting>,
     pub(super) warnings: Vec<ConfigWarning>,
     pub(super) members: BTreeMap<u8, At<Member>>,
+    /// The TLS client addresses in the lines of `members`.
+    pub(super) secure_addresses: BTreeMap<u8, At<ClientAddress>>,
     /// The members come from flags or the environment, and those in the file do not count.
     pub(super) members_overridden: bool,
     has_file: bool,
@@ -287,6 +289,7 @@ impl RawSettings {
         if !std::mem::replace(&mut self.members_overridden, true) {
             self.members_file = None;
             self.members.clear();
+            self.secure_addresses.clear();
         }
         let key = key.trim();
         self.add_member(
@@ -298,8 +301,14 @@ impl RawSettings {
 
     fn add_member(&mut self, entry: &Entry, id: &str, line: &str) -> Result<(), ConfigError> {
         let id = parse_server_id(entry, id)?;
+        let (member, secure) =
+            Member::parse_configured(id, line).map_err(|reason| entry.invalid(reason))?;
+        if let Some(value) = secure {
+            let place = entry.place.clone();
+            self.secure_addresses.insert(id, At { value, place });
+        }
         let member = At {
-            value: Member::parse(id, line).map_err(|reason| entry.invalid(reason))?,
+            value: member,
             place: entry.place.clone(),
         };
         match self.members.insert(id, member) {
@@ -315,7 +324,7 @@ impl RawSettings {
     fn refuse_or_warn(&mut self, entry: &Entry, key: &str) -> Result<(), ConfigError> {
         // Without that line the server would have fewer members, or none but itself.
         if let Some(id) = spelling::misspelt_server(key)
-            && Member::parse(id, &entry.value).is_ok()
+            && Member::parse_configured(id, &entry.value).is_ok()
         {
             return Err(entry.invalid(format!(
                 "unknown key, but its value is a server address: did you mean server.{id}?"

@@ -13,8 +13,8 @@ use super::placement::Placements;
 use super::raw::RawSettings;
 use super::{
     AdminSettings, AuthenticationConfig, DEFAULT_DATA_DIR, EtcdSettings, FourLetterWords, Member,
-    MetricsHttps, MonitoringConfig, Override, Secret, ThrottlingConfig, TlsSetup, check, exposure,
-    half_done,
+    MetricsHttps, MonitoringConfig, Override, Secret, ThrottlingConfig, TlsSetup, admission, check,
+    exposure, half_done,
 };
 
 /// All settings of one server. A limit that is `None` does not apply. A credential must be a [`Secret`], which `Debug` hides.
@@ -130,8 +130,10 @@ impl Settings {
         let kerberos = KerberosConfig::new(&mut set)?;
         let data_dir = check::data_dir(&set, file)?;
         let server_id = check::server_id(&mut set, file, &data_dir)?;
+        check::adopt_secure_address(&mut set, server_id)?;
         let settings = Self::new(&mut set, file, data_dir, server_id, kerberos)?;
         set.warnings.extend(half_done::warnings(&settings, &set));
+        set.warnings.extend(admission::warnings(&settings, &set));
         set.warnings.extend(exposure::check(&settings, &set)?);
         Ok((settings, set.warnings))
     }

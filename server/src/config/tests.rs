@@ -1,6 +1,7 @@
 //! The results of a `zoo.cfg`, the environment and flags, and the errors.
 
 mod administration;
+mod admission;
 mod anything;
 mod authentication;
 mod exposure;

@@ -41,7 +41,15 @@ pub(crate) struct TlsPortSettings {
     pub(crate) key_store: Store,
     /// `None` only if clients present no certificate.
     pub(crate) trust_store: Option<Store>,
+    /// How the keys of `trust_store` begin, if not like the other keys.
+    pub(crate) trust_prefix: Option<&'static str>,
+    /// Replaces `key_store` on connections to peers.
+    pub(crate) outgoing_key_store: Option<Store>,
+    /// Replaces `trust_store` on connections to peers.
+    pub(crate) outgoing_trust_store: Option<Store>,
     pub(crate) crl_file: Option<PathBuf>,
+    /// How the key of `crl_file` begins, if not like the other keys.
+    pub(crate) crl_prefix: Option<&'static str>,
     /// Empty allows any name.
     pub(crate) allowed_common_names: Vec<String>,
     /// Empty allows any name.
@@ -173,8 +181,9 @@ fn given<'a>(set: &'a RawSettings, port: TlsPort, name: &str) -> Option<(&'a str
 /// Rejects every restriction that the other settings would leave without effect.
 fn check_restrictions(set: &RawSettings, port: TlsPort) -> Result<(), ConfigError> {
     if is_unauthenticated(set, port)
-        && let Some((_, place)) =
-            given(set, port, "trustStore.location").or(given(set, port, "clientAuth"))
+        && let Some((_, place)) = given(set, port, "trustStore.location")
+            .or(given(set, port, "server.trustStore.location"))
+            .or(given(set, port, "clientAuth"))
     {
         return Err(place.invalid(format!(
             "contradicts {UNAUTHENTICATED}=true: remove one of them"
@@ -229,7 +238,11 @@ impl TlsPortSettings {
                 "the file with this server's certificate and private key",
             )
         })?;
-        let settings = Self::read(set, port, key_store);
+        let mut settings = Self::read(set, port, key_store);
+        if settings.client_auth != ClientAuth::None {
+            settings.use_directional_stores(set);
+            settings.check_revocation(set)?;
+        }
         if settings.trust_store.is_none() && settings.client_auth != ClientAuth::None {
             let what = match port {
                 TlsPort::Client => {
@@ -241,6 +254,45 @@ impl TlsPortSettings {
             return Err(missing("trustStore", what));
         }
         Ok(Some(settings))
+    }
+
+    /// Applies ZooKeeper 3.10's `server.trustStore`, which verifies incoming connections, and `client.keyStore`, which is
+    /// presented on outgoing ones (`X509Util.createSSLContextAndOptionsFromConfig`).
+    pub(super) fn use_directional_stores(&mut self, set: &RawSettings) {
+        let prefix = match self.port {
+            TlsPort::Client => "ssl.server.",
+            // Outgoing connections need this store, so the caller reports its absence.
+            TlsPort::Peer if self.trust_store.is_none() => return,
+            TlsPort::Peer => {
+                self.outgoing_key_store = Store::new(set, "ssl.quorum.client.keyStore");
+                "ssl.quorum.server."
+            }
+        };
+        if let Some(store) = Store::new(set, &format!("{prefix}trustStore")) {
+            let shared = self.trust_store.replace(store);
+            self.outgoing_trust_store = shared.filter(|_| self.port == TlsPort::Peer);
+            self.trust_prefix = Some(prefix);
+        }
+    }
+
+    /// Returns true if peers may connect with other certificates than they serve with.
+    #[cfg(feature = "tls")]
+    pub(crate) fn separates_directions(&self) -> bool {
+        self.outgoing_key_store.is_some() || self.outgoing_trust_store.is_some()
+    }
+
+    /// Rejects the JVM property that is ZooKeeper 3.10's default for `ssl.crl`, unless a file of lists takes its place.
+    fn check_revocation(&self, set: &RawSettings) -> Result<(), ConfigError> {
+        const KEY: &str = "com.sun.net.ssl.checkRevocation";
+        let prefix = self.port.prefix();
+        let is_decided = self.crl_file.is_some() || set.last(&format!("{prefix}crl")).is_some();
+        if is_decided || !set.text(KEY).eq_ignore_ascii_case("true") {
+            return Ok(());
+        }
+        Err(set.place(KEY).invalid(format!(
+            "the server does not download revocation lists, so it would admit revoked certificates: set {prefix}crlFile, or \
+             accept that with {prefix}crl=false"
+        )))
     }
 
     /// Returns the settings that apply if only the key store is set.
@@ -276,7 +328,11 @@ impl TlsPortSettings {
             http: None,
             key_store,
             trust_store: Store::new(set, &key("trustStore")),
+            trust_prefix: None,
+            outgoing_key_store: None,
+            outgoing_trust_store: None,
             crl_file: set.path(&key("crlFile")),
+            crl_prefix: None,
             allowed_common_names: names("allowedCommonNames"),
             allowed_hosts: names("allowedHostnames"),
             is_unauthenticated: is_unauthenticated(set, port),

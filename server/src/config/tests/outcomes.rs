@@ -107,6 +107,15 @@ ssl.[quorum.]keyStore.passwordPath=/x => path: "/k", password: None, password_pa
 ssl.[quorum.]trustStore.passwordPath=/x => path: "/t", password: None, password_path: Some("/x")
 ssl.[quorum.]keyStore.type=BCFKS => NotSupported
 ssl.[quorum.]trustStore.type=BCFKS => NotSupported
+ssl.[quorum.]server.trustStore.location=/x => , trust_store: Some(Store { path: "/x"
+ssl.[quorum.]server.trustStore.type=BCFKS => NotSupported
+ssl.quorum.client.keyStore.location=/x => outgoing_key_store: Some(Store { path: "/x"
+ssl.quorum.client.keyStore.type=BCFKS => NotSupported
+com.sun.net.ssl.checkRevocation=true => ssl.crlFile
+admin.ssl.trustStore.location=/x => cannot be enforced
+admin.ssl.crlFile=/x => cannot be enforced
+admin.ssl.allowedCommonNames=a => cannot be enforced
+admin.ssl.allowedHostnames=a => cannot be enforced
 client.certReload=false => reload_on_change: false
 sslQuorumReloadCertFiles=false => reload_on_change: false
 ssl.clientAuth=want => client_auth: Want
@@ -251,6 +260,24 @@ fn every_key_reaches_its_field() {
             let times = [&after, &before].map(|outcome| outcome.matches(says).count());
             assert!(times[0] > times[1], "{line}: {after}");
             tried.insert(key_of(&line));
+        }
+    }
+    // The passwords of these stores apply only together with a location.
+    for store in [
+        "ssl.server.trustStore",
+        "ssl.quorum.server.trustStore",
+        "ssl.quorum.client.keyStore",
+        "admin.ssl.trustStore",
+    ] {
+        for (name, says) in [
+            ("password", "Some("),
+            ("passwordPath", "None, password_path: Some("),
+        ] {
+            let lines = format!(
+                "admin.forceHttps=true\nadmin.needClientAuth=true\n{store}.location=/x\n{store}.{name}=/p"
+            );
+            has(&outcome(&lines), &format!("\"/x\", password: {says}"));
+            tried.insert(format!("{store}.{name}"));
         }
     }
     for key in keys::known() {

@@ -107,7 +107,11 @@ fn config_load_warns_only_if_it_drops_a_setting() {
 
 #[test]
 fn config_load_refuses_to_drop_a_setting_that_keeps_clients_out() {
-    for line in ["admin.forceHttps=true", "ssl.clientIdentity=uri"] {
+    for line in [
+        "admin.forceHttps=true",
+        "ssl.clientIdentity=uri",
+        "ssl.quorum.server.trustStore.location=/x",
+    ] {
         let files = Files::with(&format!("{ALL_ON}{line}\n"));
         let file = files.path("zoo.cfg");
         assert!(Config::load(Some(&file), &[]).is_err(), "{line}");

@@ -12,7 +12,7 @@ use crate::config::{HttpPort, TlsPort, TlsPortSettings};
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file is not what it has to be.
-    #[error("{}{role}.location: {}: {}", port.prefix(), path.display(), fault.with_keys_of(*port))]
+    #[error("{}{role}.location: {}: {}", port.prefix(), path.display(), fault.with_prefix(port.prefix()))]
     Store {
         port: TlsPort,
         role: Role,
@@ -31,23 +31,54 @@ pub enum TlsError {
     },
 }
 
-/// An error that names the keys of the metrics port, for which the released [`TlsPort`] has no variant.
+/// A complete message, for keys that the released [`TlsError`] and [`TlsPort`] have no variant for.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct MetricsPortError(String);
+struct Described(String);
 
 impl TlsError {
+    /// `text` begins with the key at fault.
+    pub(super) fn described(port: TlsPort, text: String) -> Self {
+        let source = rustls::OtherError(std::sync::Arc::new(Described(text))).into();
+        Self::Refused { port, source }
+    }
+
+    /// The error of a store whose keys begin with `prefix`.
+    pub(super) fn of_store(
+        port: TlsPort,
+        prefix: &str,
+        role: Role,
+        path: PathBuf,
+        fault: StoreFault,
+    ) -> Self {
+        if prefix == port.prefix() {
+            return Self::Store {
+                port,
+                role,
+                path,
+                fault,
+            };
+        }
+        let (path, fault) = (path.display(), fault.with_prefix(prefix));
+        Self::described(port, format!("{prefix}{role}.location: {path}: {fault}"))
+    }
+
     /// Makes the message name the keys that `settings` were read from.
     pub(super) fn with_keys_of(self, settings: &TlsPortSettings) -> Self {
-        if settings.http != Some(HttpPort::Metrics) {
+        let is_described = matches!(
+            self,
+            Self::Refused {
+                source: rustls::Error::Other(_),
+                ..
+            }
+        );
+        if settings.http != Some(HttpPort::Metrics) || is_described {
             return self;
         }
-        let text = format!(" {self}").replace(" ssl.", &format!(" {}", settings.prefix()));
-        let error = MetricsPortError(text.trim_start().to_owned());
-        Self::Refused {
-            port: settings.port,
-            source: rustls::OtherError(std::sync::Arc::new(error)).into(),
-        }
+        Self::described(
+            settings.port,
+            self.to_string().replacen("ssl.", settings.prefix(), 1),
+        )
     }
 }
 
@@ -150,12 +181,12 @@ pub enum StoreFault {
 
 impl StoreFault {
     /// With the keys as they stand in the configuration for this kind of port.
-    fn with_keys_of(&self, port: TlsPort) -> String {
+    fn with_prefix(&self, prefix: &str) -> String {
         let text = self.to_string();
         match self {
             Self::WrongPassword(role) | Self::PasswordNeeded(role) => {
                 let key = format!("{role}.password");
-                text.replace(&key, &format!("{}{key}", port.prefix()))
+                text.replace(&key, &format!("{prefix}{key}"))
             }
             _ => text,
         }
@@ -165,7 +196,7 @@ impl StoreFault {
 /// An `Other` error is this crate's, and begins with its key.
 fn explain(port: TlsPort, source: &rustls::Error) -> String {
     match source {
-        rustls::Error::Other(error) if error.0.is::<MetricsPortError>() => error.to_string(),
+        rustls::Error::Other(error) if error.0.is::<Described>() => error.to_string(),
         rustls::Error::Other(error) => format!("{}{error}", port.prefix()),
         error => format!("{}*: {error}", port.prefix()),
     }

@@ -4,14 +4,17 @@
 //! those that cannot be used change nothing. Every connection is verified anew: there is no resumption of
 //! TLS sessions, which would outlive the certificates that they were agreed on with.
 
+mod crl_file;
 mod error;
 mod expiry;
 mod http;
+mod in_force;
 mod own;
 mod peers;
 mod ports;
 pub(crate) mod probe;
 mod revocation;
+mod slot;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -27,24 +30,24 @@ pub use quorate_certificates::subject_of;
 use quorate_certificates::{Certificate, Hosts, Purpose, Restrictions, Trust, Unsafe, Visitors};
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{self, SupportedCipherSuite};
 
 pub use self::error::{Role, StoreFault, TlsError};
-use self::expiry::Lives;
 pub(crate) use self::http::HttpTls;
+use self::in_force::InForce;
 pub(crate) use self::own::Addresses;
-use self::own::Own;
 pub use self::peers::PeerTls;
 pub(crate) use self::ports::CredentialSet;
 pub use self::ports::ServerTls;
-use self::store::{Files, Shown};
+use self::revocation::Revocations;
+use self::slot::Stores;
 pub use self::watch::follow;
 pub use crate::compat::configured::ask;
-use crate::config::{ClientAuth, HttpPort, Store, TlsPort, TlsPortSettings};
+use crate::config::{ClientAuth, HttpPort, TlsPort, TlsPortSettings};
 use crate::system::clock::{Clock as _, SystemClock};
 pub(crate) use crate::system::network::host_of;
 use crate::system::view_slot::ViewSlot;
@@ -56,27 +59,12 @@ pub struct Credentials {
     pub(crate) settings_view: ViewSlot,
     /// Shared by every [`InForce`], so that a revocation applies even if the other files cannot be reloaded.
     restrictions: Arc<Restrictions>,
-    revocations: Mutex<revocation::Loaded>,
+    revocations: Mutex<Revocations>,
     in_force: Mutex<InForce>,
     /// Where others look for this server.
     addresses: Mutex<Addresses>,
     /// Why the last reload failed.
     reload_failure: Mutex<Option<String>>,
-}
-
-struct InForce {
-    key_store: Files,
-    trust_store: Option<Files>,
-    acceptor: Arc<rustls::ServerConfig>,
-    connector: Arc<rustls::ClientConfig>,
-    own: Own,
-    lives: Lives,
-    /// Why this server would not believe its own certificate. The others trust the same authorities, as a rule.
-    refusal: Option<String>,
-    /// When another certificate of the key store is the better one, in seconds since 1970.
-    better_from: Option<i64>,
-    /// Set if a part of the trust store cannot be parsed.
-    omission: Option<String>,
 }
 
 /// Without keys and certificates.
@@ -99,9 +87,11 @@ impl Credentials {
             settings.allowed_common_names.clone(),
             settings.allowed_hosts.clone(),
         ));
-        let mut revocations = revocation::Loaded::default();
-        revocation::load(settings, &restrictions, &mut revocations)?;
-        let in_force = InForce::new(settings, &restrictions, read_files(settings)?)?;
+        let mut revocations = Revocations::default();
+        // The check of this server's own certificate needs the lists, and the check of the lists needs the trust store.
+        revocations.load(settings, &restrictions, &[])?;
+        let in_force = InForce::new(settings, &restrictions, Stores::read(settings)?)?;
+        revocations.load(settings, &restrictions, &in_force.trusted)?;
         in_force.warn(settings);
         let credentials = Self {
             settings: settings.clone(),
@@ -139,12 +129,12 @@ impl Credentials {
     ///
     /// [`TlsError`]; the old ones stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let revoked = revocation::load(
-            &self.settings,
-            &self.restrictions,
-            &mut self.revocations.lock(),
-        );
+        // The lists come first, so that a new CA is never trusted without its list.
+        let mut revoked = self.reload_revocations();
         let stores = self.reload_stores();
+        if matches!(stores, Ok(true)) {
+            revoked = self.reload_revocations();
+        }
         let outcome = revoked.and_then(|revoked| Ok(revoked | stores?));
         let outcome = outcome.map_err(|error| error.with_keys_of(&self.settings));
         *self.reload_failure.lock() = outcome.as_ref().err().map(ToString::to_string);
@@ -162,12 +152,18 @@ impl Credentials {
         of_lists.or_else(|| self.in_force.lock().omission.clone())
     }
 
+    fn reload_revocations(&self) -> Result<bool, TlsError> {
+        let mut revocations = self.revocations.lock();
+        let trusted = Arc::clone(&self.in_force.lock().trusted);
+        revocations.load(&self.settings, &self.restrictions, &trusted)
+    }
+
     fn reload_stores(&self) -> Result<bool, TlsError> {
-        let files = read_files(&self.settings)?;
+        let files = Stores::read(&self.settings)?;
         {
             let in_force = self.in_force.lock();
             let has_better = in_force.better_from.is_some_and(|from| from <= now());
-            if !has_better && (&in_force.key_store, &in_force.trust_store) == (&files.0, &files.1) {
+            if !has_better && in_force.stores == files {
                 return Ok(false);
             }
         }
@@ -176,13 +172,13 @@ impl Credentials {
         let mut in_force = self.in_force.lock();
         let fault = |it: &InForce| it.fault(&self.settings, &addresses);
         if let (Some(fault), None) = (fault(&next), fault(&in_force)) {
-            return Err(store_error(&self.settings, Role::KeyStore, fault));
+            return Err(fault);
         }
-        if let (Some(refusal), None) = (&next.refusal, &in_force.refusal)
-            && self.settings.is_for_peers()
-        {
-            let fault = StoreFault::NotBelieved(refusal.clone());
-            return Err(store_error(&self.settings, Role::KeyStore, fault));
+        if let (Some(distrust), None) = (
+            next.distrust(&self.settings),
+            in_force.distrust(&self.settings),
+        ) {
+            return Err(distrust);
         }
         next.warn(&self.settings);
         *in_force = next;
@@ -191,12 +187,22 @@ impl Credentials {
 
     /// When the first of our certificates expires (seconds since 1970), for a metric.
     pub fn expires_at(&self) -> Option<i64> {
-        self.in_force.lock().lives.expires_at()
+        self.in_force
+            .lock()
+            .lives
+            .iter()
+            .filter_map(|(_, it)| it.expires_at())
+            .min()
     }
 
     /// When one of our certificates should have been renewed (seconds since 1970), for a metric.
     pub fn renewal_due_at(&self) -> Option<i64> {
-        self.in_force.lock().lives.renewal_due_at()
+        self.in_force
+            .lock()
+            .lives
+            .iter()
+            .filter_map(|(_, it)| it.renewal_due_at())
+            .min()
     }
 
     /// What is wrong with our certificate by now, or will be soon.
@@ -204,8 +210,10 @@ impl Credentials {
         let addresses = self.addresses.lock()();
         let in_force = self.in_force.lock();
         let fault = in_force.fault(&self.settings, &addresses);
-        let fault = fault.or_else(|| in_force.lives.warning(now()))?;
-        Some(store_error(&self.settings, Role::KeyStore, fault).with_keys_of(&self.settings))
+        let mut lives = in_force.lives.iter();
+        fault.or_else(|| {
+            lives.find_map(|(slot, it)| Some(slot.error(&self.settings, it.warning(now())?)))
+        })
     }
 }
 
@@ -213,92 +221,6 @@ impl Credentials {
 /// their `server.N` line.
 pub fn is_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
     Certificate::parse(certificate).is_ok_and(|certificate| certificate.is_for_host(host))
-}
-
-impl InForce {
-    fn new(
-        settings: &TlsPortSettings,
-        restrictions: &Arc<Restrictions>,
-        (key_store, trust_store): (Files, Option<Files>),
-    ) -> Result<Self, TlsError> {
-        let faulty = |role| move |fault| store_error(settings, role, fault);
-        let Shown {
-            identity,
-            better_from,
-            lives,
-        } = key_store
-            .shown(&settings.key_store, Purpose::Server, now())
-            .map_err(faulty(Role::KeyStore))?;
-
-        let provider = Arc::new(provider(settings)?);
-        let trusted = match &trust_store {
-            Some(files) => files.trusted().map_err(faulty(Role::TrustStore))?,
-            None => Vec::new(),
-        };
-        let own = Own::new(identity.cert[0].clone(), &trusted);
-        let trust = match settings.is_unauthenticated {
-            true => Trust::unauthenticated(),
-            false => Trust::new(trusted, not_safe(settings)),
-        };
-        let trust = Arc::new(trust.restricted(Arc::clone(restrictions)));
-        // Not an error: the unread part could only admit more clients, and servers have always started with such a file.
-        let is_partial = trust.left_out() > 0 || !trust_store.iter().all(Files::is_whole);
-        let omission = settings.trust_store.as_ref().filter(|_| is_partial);
-        let omission = omission.map(|store| {
-            format!(
-                "{}trustStore.location: {}: some certificates in the trust store cannot be parsed, and are not trusted: \
-                 rewrite the file",
-                settings.prefix(),
-                store.path.display()
-            )
-        });
-        if trust_store.is_some() && trust.is_empty() {
-            return Err(store_error(
-                settings,
-                Role::TrustStore,
-                StoreFault::BadCertificate,
-            ));
-        }
-        let (first, others) = identity.cert.split_at(1);
-        let refusal = trust.check(&first[0], others, Purpose::Server, UnixTime::now());
-        let shown = Arc::new(SingleCertAndKey::from(identity));
-        let hosts = Hosts::new(Arc::clone(&trust), settings.hostname_verification);
-        Ok(Self {
-            own,
-            key_store,
-            trust_store,
-            acceptor: Arc::new(acceptor(settings, &trust, &shown, &provider)?),
-            connector: Arc::new(connector(settings, hosts, &shown, &provider)?),
-            lives,
-            refusal: refusal.err().map(|refusal| refusal.to_string()),
-            better_from,
-            omission,
-        })
-    }
-
-    /// Why others refuse what is shown to them.
-    fn fault(&self, settings: &TlsPortSettings, addresses: &[String]) -> Option<StoreFault> {
-        let expired = self.lives.fault(now());
-        expired.or_else(|| self.own.fault(settings, addresses))
-    }
-
-    /// Says what works, and should not stay so.
-    fn warn(&self, settings: &TlsPortSettings) {
-        if let Some(omission) = &self.omission {
-            tracing::warn!("{omission}");
-        }
-        if self.own.is_taken_for_an_authority(settings) {
-            let fault = store_error(settings, Role::TrustStore, StoreFault::NothingTrusted);
-            tracing::warn!("{fault}");
-        }
-        if self.key_store.is_public() {
-            let path = settings.key_store.path.display();
-            let key = settings.prefix();
-            tracing::warn!(
-                "{key}keyStore.location: {path}: the private key is world-readable: run chmod 600 on the file"
-            );
-        }
-    }
 }
 
 /// Seconds since 1970.
@@ -315,31 +237,6 @@ fn not_safe(settings: &TlsPortSettings) -> Unsafe {
         (false, TlsPort::Peer) => Unsafe::Refused {
             setting: "ssl.quorum.allowUnsafeCertificates=true",
         },
-    }
-}
-
-fn read_files(settings: &TlsPortSettings) -> Result<(Files, Option<Files>), TlsError> {
-    let read = |role, store: &Store| {
-        Files::read(store, role).map_err(|fault| store_error(settings, role, fault))
-    };
-    let trust_store = settings.trust_store.as_ref();
-    let trust_store = trust_store.map(|store| read(Role::TrustStore, store));
-    Ok((
-        read(Role::KeyStore, &settings.key_store)?,
-        trust_store.transpose()?,
-    ))
-}
-
-fn store_error(settings: &TlsPortSettings, role: Role, fault: StoreFault) -> TlsError {
-    let store = match role {
-        Role::KeyStore => Some(&settings.key_store),
-        Role::TrustStore => settings.trust_store.as_ref(),
-    };
-    TlsError::Store {
-        port: settings.port,
-        role,
-        path: store.map(|store| store.path.clone()).unwrap_or_default(),
-        fault,
     }
 }
 
@@ -397,14 +294,15 @@ fn acceptor(
     provider: &Arc<CryptoProvider>,
 ) -> Result<rustls::ServerConfig, TlsError> {
     let visitors = |is_mandatory| {
-        Arc::new(Visitors::new(
+        let visitors = Visitors::new(
             Arc::clone(trust),
             is_mandatory,
             match settings.is_for_peers() {
                 true => Purpose::Server,
                 false => Purpose::Client,
             },
-        ))
+        );
+        Arc::new(visitors.accepting_clients(settings.separates_directions()))
     };
     let verifier = match settings.client_auth {
         // The admin port rejects requests without a certificate itself, because a kubelet's probes have none.

@@ -54,13 +54,21 @@ impl Own {
             return Some(StoreFault::NotForServers);
         }
         let is_asked = settings.is_for_peers() && settings.hostname_verification;
-        if !is_asked || addresses.is_empty() || is_for_one_of(&self.certificate, addresses) {
-            return None;
-        }
-        let hosts = addresses.iter().map(|address| host_of(address).to_owned());
-        Some(StoreFault::WrongHost {
-            hosts: hosts.collect(),
-            has: certificate.hosts(),
-        })
+        wrong_host(&self.certificate, addresses).filter(|_| is_asked)
     }
+}
+
+/// Returns the fault if `addresses` are known and `certificate` is valid for none of them.
+pub(super) fn wrong_host(
+    certificate: &CertificateDer<'_>,
+    addresses: &[String],
+) -> Option<StoreFault> {
+    if addresses.is_empty() || is_for_one_of(certificate, addresses) {
+        return None;
+    }
+    let hosts = addresses.iter().map(|address| host_of(address).to_owned());
+    Some(StoreFault::WrongHost {
+        hosts: hosts.collect(),
+        has: Certificate::parse(certificate).ok()?.hosts(),
+    })
 }

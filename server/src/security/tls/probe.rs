@@ -10,8 +10,9 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{self, ClientConnection, StreamOwned};
 
+use super::slot::Slot;
 use super::store::Files;
-use super::{Role, TlsError, connector, not_safe, now, provider, store_error};
+use super::{Role, TlsError, connector, not_safe, now, provider};
 use crate::config::TlsPortSettings;
 
 /// Far more than a four-letter word has to say.
@@ -55,14 +56,14 @@ fn config(
     let shown_by = |settings: &TlsPortSettings, purpose| {
         let shown = Files::read(&settings.key_store, Role::KeyStore)
             .and_then(|files| files.shown(&settings.key_store, purpose, now()));
-        shown.map_err(|fault| store_error(settings, Role::KeyStore, fault))
+        shown.map_err(|fault| Slot::Key.error(settings, fault))
     };
     let own = shown_by(server, Purpose::Server)?.identity.cert;
     let shown = shown_by(client, Purpose::Client)?.identity;
     let mut trusted = match &client.trust_store {
         Some(store) => Files::read(store, Role::TrustStore)
             .and_then(|files| files.trusted())
-            .map_err(|fault| store_error(client, Role::TrustStore, fault))?,
+            .map_err(|fault| Slot::Trust.error(client, fault))?,
         None => Vec::new(),
     };
     trusted.extend(own.first().cloned());

@@ -1,153 +1,168 @@
-//! Reads a file of certificate revocation lists: one list in DER, or any number in PEM. It is read whole or refused.
+//! The revocation lists in effect on one port.
+//!
+//! A list that disappears from the file is kept, whatever its dates, until the file has another edition of it, its root CA
+//! leaves the trust store, or the server restarts. The kept lists are bounded by the issuers that the file has had.
 
-use quorate_certificates::internal::Pem;
-use quorate_certificates::{Restrictions, Revoked};
-use tokio_rustls::rustls::pki_types::CertificateRevocationListDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use quorate_certificates::internal::RevocationList;
+use quorate_certificates::{Certificate, Restrictions, Revoked, subject_of};
+use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::error::{StoreFault, TlsError};
-use super::store;
+use super::crl_file::{self, CrlFile};
+use super::error::TlsError;
 use crate::config::TlsPortSettings;
 
-const QUOTED_CHARS_MAX: usize = 40;
-/// How OpenSSL begins its description of the section that follows.
-const HEADINGS: [&str; 3] = [
-    "Certificate Revocation List",
-    "Certificate:",
-    "Bag Attributes",
-];
-/// The lines of such a description that are not indented, and the single fields that OpenSSL can print.
-const FIELDS: [&str; 11] = [
-    "revoked certificates",
-    "no revoked certificates",
-    "key attributes",
-    "issuer",
-    "subject",
-    "serial",
-    "lastupdate",
-    "nextupdate",
-    "crlnumber",
-    "notbefore",
-    "notafter",
-];
-
-/// What is known about the file that is in effect.
 #[derive(Debug, Default)]
-pub(super) struct Loaded {
-    lists: usize,
-    /// Set if the file has text that may be a comment, or may stand in for a list.
+pub(super) struct Revocations {
+    entries: Vec<Entry>,
+    /// The number of certificates and keys in the file that is in effect.
+    other_sections: usize,
+    /// Why a list is probably missing, for `quorate health`.
     pub(super) warning: Option<String>,
+    /// The last warning in the log, which also has weaker signs of a missing list.
+    logged: Option<String>,
 }
 
-/// Puts the file of `settings`, if any, into effect in place of `loaded`. Returns true if its lists have changed.
-pub(super) fn load(
-    settings: &TlsPortSettings,
-    restrictions: &Restrictions,
-    loaded: &mut Loaded,
-) -> Result<bool, TlsError> {
-    let Some(path) = &settings.crl_file else {
-        return Ok(false);
-    };
-    let read = store::read(path).map_err(|fault| match fault {
-        StoreFault::TooLong { limit_bytes } => format!("is larger than {limit_bytes} bytes"),
-        fault => fault.to_string(),
-    });
-    let parsed = read.and_then(|(bytes, _)| parse(&bytes, loaded.lists));
-    let (revoked, mut found) = parsed.map_err(|reason| {
-        // `TlsError` is released without a variant for this file.
-        let reason = format!("crlFile: {}: {reason}", path.display());
-        let error = Box::<dyn std::error::Error + Send + Sync>::from(reason);
-        let source = tokio_rustls::rustls::OtherError(error.into()).into();
-        TlsError::Refused {
-            port: settings.port,
-            source,
-        }
-    })?;
-    let located = |text| format!("{}crlFile: {}: {text}", settings.prefix(), path.display());
-    found.warning = found.warning.map(located);
-    if let Some(warning) = found
-        .warning
-        .as_ref()
-        .filter(|_| found.warning != loaded.warning)
-    {
-        tracing::warn!("{warning}");
-    }
-    *loaded = found;
-    Ok(restrictions.set_revoked(revoked))
+#[derive(Debug)]
+struct Entry {
+    list: RevocationList,
+    /// Whether the issuer has been a root CA in the trust store. Any other issuer may be an intermediate that clients send, so
+    /// its absence from the store proves nothing.
+    is_from_root: bool,
+    is_lost: bool,
 }
 
-fn parse(bytes: &[u8], lists_before: usize) -> Result<(Revoked, Loaded), String> {
-    let kind = "revocation list";
-    let damaged = || StoreFault::Damaged { kind }.to_string();
-    let mut revoked = Revoked::default();
-    if revoked.add(bytes).is_ok() {
-        let (lists, warning) = (1, None);
-        return Ok((revoked, Loaded { lists, warning }));
-    }
-    let pem = Pem::new(bytes);
-    let lists = CertificateRevocationListDer::pem_slice_iter(pem.text.as_bytes());
-    let lists = lists
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|_| damaged())?;
-    // A section with any other label might hold a list.
-    let is_harmless = |label: &&String| label.ends_with("CERTIFICATE") || label.ends_with("KEY");
-    let harmless = pem.labels.iter().filter(is_harmless).count();
-    if lists.is_empty() || !pem.is_whole || lists.len() + harmless != pem.labels.len() {
-        return Err(damaged());
-    }
-    let mut warning = None;
-    for line in unexplained_lines(&pem.text) {
-        let quoted: String = line.chars().take(QUOTED_CHARS_MAX).collect();
-        let text = format!(
-            "the text {quoted:?} belongs to no revocation list, so a list may be missing: download it again, or begin \
-             that line with # if it is a comment"
-        );
-        // Any other text has always been accepted as a comment, and must not stop a server.
-        if lists.len() < lists_before || is_failed_download(line.trim()) {
-            return Err(text);
-        }
-        warning.get_or_insert(text);
-    }
-    for list in &lists {
-        revoked.add(list).map_err(|_| damaged())?;
-    }
-    let lists = lists.len();
-    Ok((revoked, Loaded { lists, warning }))
-}
-
-/// Returns true for the beginning of an error page or of a marker, and for a description without its list.
-fn is_failed_download(line: &str) -> bool {
-    let status = line.split([' ', ':']).next().and_then(|it| it.parse().ok());
-    status.is_some_and(|status: u16| (400..600).contains(&status))
-        || line.starts_with(['<', '{'])
-        || line.bytes().all(|byte| byte == b'-')
-        || line.starts_with(HEADINGS[0])
-}
-
-/// Returns the lines outside the sections that are neither comments nor OpenSSL's description of the next section.
-fn unexplained_lines(text: &str) -> Vec<&str> {
-    let (mut unexplained, mut is_inside, mut heading) = (Vec::new(), false, None);
-    for line in text.lines() {
-        let words = line.trim_end_matches('\u{1a}').trim();
-        let is_marker = |kind| {
-            line.strip_prefix("-----")
-                .is_some_and(|it| it.starts_with(kind))
+impl Revocations {
+    /// Puts the file of `settings`, if any, into effect. Returns true if the revocations have changed.
+    ///
+    /// # Errors
+    ///
+    /// The file is unusable, and nothing has changed; or it has lost a list, and its other lists are in effect.
+    pub(super) fn load(
+        &mut self,
+        settings: &TlsPortSettings,
+        restrictions: &Restrictions,
+        trusted: &[CertificateDer<'_>],
+    ) -> Result<bool, TlsError> {
+        let Some(path) = &settings.crl_file else {
+            return Ok(false);
         };
-        if is_inside || is_marker("BEGIN ") {
-            (is_inside, heading) = (!is_marker("END "), None);
-        } else if HEADINGS.iter().any(|it| line.starts_with(it)) {
-            unexplained.extend(heading.replace(line));
-        } else {
-            let is_rule = words.len() > "-----".len() && !words.contains(char::is_alphanumeric);
-            let is_field = FIELDS
+        let prefix = settings.crl_prefix.unwrap_or(settings.prefix());
+        let located = |text: String| format!("{prefix}crlFile: {}: {text}", path.display());
+        let error = |text| TlsError::described(settings.port, located(text));
+        let lists_before = self.entries.iter().filter(|it| !it.is_lost).count();
+        let file = crl_file::read(path, lists_before).map_err(error)?;
+        let misplaced = ca_without_list(&file.certificates, &file).map(|name| {
+            format!("has the certificate of {name} but no revocation list of that CA, so a list may be missing: download it again")
+        });
+        let doubt = doubt(&file, trusted);
+        let cas: Vec<_> = trusted
+            .iter()
+            .filter_map(|it| Certificate::parse(it).ok())
+            .collect();
+        // If one issuer had several lists, only the counts show the loss, and not which list to keep.
+        let is_replaced = |it: &Entry| file.lists.iter().any(|list| list.replaces(&it.list, &cas));
+        if file.lists.len() < lists_before
+            && file.other_sections > self.other_sections
+            && self.entries.iter().all(|it| it.is_lost || is_replaced(it))
+        {
+            let text = "a certificate or a key has taken the place of a revocation list: download the list again";
+            return Err(error(text.to_owned()));
+        }
+        self.other_sections = file.other_sections;
+        self.merge(file.lists, &cas);
+        let has_changed = restrictions.set_revoked(self.revoked());
+
+        let lost = self
+            .entries
+            .iter()
+            .filter(|it| it.is_lost)
+            .map(|it| &it.list);
+        // Removing the list of an issuer outside the trust store may be deliberate, so that alone is only a warning.
+        let (certain, possible): (Vec<_>, Vec<_>) =
+            lost.partition(|list| misplaced.is_some() || cas.iter().any(|ca| list.is_from(ca)));
+        let possible = describe_loss(
+            &possible,
+            "if that CA is retired, restart the server to clear this warning",
+        );
+        self.warning = possible.or(file.warning).or(misplaced).map(located);
+        if let Some(loss) = describe_loss(
+            &certain,
+            "if that CA is retired, remove its certificate too",
+        ) {
+            return Err(error(loss));
+        }
+        let logged = self.warning.clone().or(doubt.map(located));
+        if let Some(warning) = logged.as_ref().filter(|_| logged != self.logged) {
+            tracing::warn!("{warning}");
+        }
+        self.logged = logged;
+        Ok(has_changed)
+    }
+
+    /// Replaces the entries with `lists` and the lost lists that must be kept.
+    fn merge(&mut self, lists: Vec<RevocationList>, cas: &[Certificate<'_>]) {
+        let mut earlier = std::mem::take(&mut self.entries);
+        for list in lists {
+            let is_from_root = earlier
                 .iter()
-                .any(|it| words.to_ascii_lowercase().starts_with(it));
-            let is_detail = heading.is_some() && line.starts_with([' ', '\t']);
-            if !(words.is_empty() || words.starts_with('#') || is_rule || is_field || is_detail) {
-                unexplained.push(line);
+                .any(|it| it.is_from_root && list.replaces(&it.list, cas))
+                || cas
+                    .iter()
+                    .any(|ca| ca.subject == ca.issuer && list.is_from(ca));
+            earlier.retain(|it| !list.replaces(&it.list, cas));
+            self.entries.push(Entry {
+                list,
+                is_from_root,
+                is_lost: false,
+            });
+        }
+        earlier.retain(|it| !it.is_from_root || cas.iter().any(|ca| it.list.is_from(ca)));
+        self.entries.extend(earlier.into_iter().map(|it| Entry {
+            is_lost: true,
+            ..it
+        }));
+    }
+
+    fn revoked(&self) -> Revoked {
+        let mut revoked = Revoked::default();
+        for entry in &self.entries {
+            match entry.is_lost {
+                // The CA's successor may use the same serial numbers.
+                true => revoked.add_for_its_issuer(entry.list.clone()),
+                false => revoked.add_for_all_issuers(&entry.list),
             }
         }
+        revoked
     }
-    unexplained.extend(heading);
-    unexplained
+}
+
+fn describe_loss(lists: &[&RevocationList], alternative: &str) -> Option<String> {
+    let issuers: Vec<String> = lists.iter().map(|list| list.issuer()).collect();
+    (!issuers.is_empty()).then(|| {
+        format!(
+            "has lost the revocation list of {}, which applies beside the file's other lists only until a restart: put the \
+             list back; {alternative}",
+            issuers.join(" and ")
+        )
+    })
+}
+
+/// Describes a sign of a missing list that a correct file can have too.
+fn doubt(file: &CrlFile, trusted: &[CertificateDer<'_>]) -> Option<String> {
+    if file.other_sections > 0 {
+        let text = "has a certificate or a key, which may have taken the place of a revocation list: keep only lists in this file";
+        return Some(text.to_owned());
+    }
+    ca_without_list(trusted, file).map(|name| {
+        format!("has no revocation list of the trusted CA {name}, so a list may be missing: add it, even if it is empty")
+    })
+}
+
+/// Returns the subject of the first CA among `certificates` that has no list in `file`.
+fn ca_without_list(certificates: &[CertificateDer<'_>], file: &CrlFile) -> Option<String> {
+    let found = certificates.iter().find(|it| {
+        Certificate::parse(it)
+            .is_ok_and(|ca| ca.is_authority() && !file.lists.iter().any(|list| list.is_from(&ca)))
+    });
+    subject_of(found?)
 }

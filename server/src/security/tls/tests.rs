@@ -1,5 +1,6 @@
 //! Files as people have them, in `samples` and made on the spot, and connections with them.
 
+mod directions;
 mod handshakes;
 mod reload;
 mod restrictions;
@@ -16,8 +17,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::store::Files;
 use super::*;
-use crate::config::Secret;
+use crate::config::{Secret, Store};
 
 fn sample(name: &str) -> PathBuf {
     Path::new(concat!(
@@ -42,6 +44,10 @@ fn settings(key_store: Store, trust_store: Store) -> TlsPortSettings {
         http: None,
         key_store,
         trust_store: Some(trust_store),
+        trust_prefix: None,
+        outgoing_key_store: None,
+        outgoing_trust_store: None,
+        crl_prefix: None,
         crl_file: None,
         allowed_common_names: Vec::new(),
         allowed_hosts: Vec::new(),
@@ -119,9 +125,13 @@ const NOW: Years = Years(2000, 4000);
 
 impl Authority {
     fn new() -> Self {
+        Self::named("ca")
+    }
+
+    fn named(name: &str) -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, "ca");
+        params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).unwrap().pem();
         Self {

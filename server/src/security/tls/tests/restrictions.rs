@@ -167,9 +167,11 @@ async fn unknown_text_is_reported_and_never_takes_the_place_of_a_loaded_list() {
     assert!(server.omission().unwrap().contains("Root CA"));
     assert!(!admits(&server, &peer).await);
 
-    folder.write("crl", &format!("{root}Bad Gateway"));
-    server.reload().unwrap_err();
-    assert!(!admits(&server, &peer).await);
+    for substitute in ["Bad Gateway", &folder.authority.pem] {
+        folder.write("crl", &format!("{root}{substitute}"));
+        server.reload().unwrap_err();
+        assert!(!admits(&server, &peer).await);
+    }
 
     folder.write("crl", &root);
     assert!(server.reload().unwrap());
@@ -246,4 +248,101 @@ async fn unauthenticated_peers_accept_each_other_but_verifying_peers_reject_them
     assert!(admits(&one, &other).await);
     let verifying = try_load(&Folder::new().settings()).unwrap();
     assert!(!admits(&verifying, &one).await && !admits(&one, &verifying).await);
+}
+
+/// Returns two directories whose trust stores have both CAs. The first one's file revokes serial number 1 of the second CA.
+fn two_issuers(second: Authority, folder: Folder) -> (Folder, Folder) {
+    let other = Folder {
+        authority: second,
+        ..Folder::new()
+    };
+    let both = format!("{}{}", folder.authority.pem, other.authority.pem);
+    folder.write("ca.pem", &both);
+    other.write("ca.pem", &both);
+    folder.write("crl", &(list(&folder, &[]) + &list(&other, &[1])));
+    (folder, other)
+}
+
+fn list(folder: &Folder, serials: &[u64]) -> String {
+    folder.revocation_list(serials).pem().unwrap()
+}
+
+#[tokio::test]
+async fn a_lost_list_of_a_trusted_ca_is_kept_while_the_other_lists_are_updated() {
+    // A CA's successor may have the same name.
+    for (name, has_certificate) in [("other", true), ("other", false), ("ca", false)] {
+        let (folder, other) = two_issuers(Authority::named(name), Folder::new());
+        let [revoked, good] = [1, 2].map(|serial| other.peer("peer", &["localhost"], serial));
+        let later = folder.peer("peer", &["localhost"], 3);
+        let server = folder.with_revocation_list().unwrap();
+        let substitute = other.authority.pem.repeat(has_certificate.into());
+        folder.write("crl", &(list(&folder, &[3]) + &substitute));
+        for _ in 0..2 {
+            server.reload().unwrap_err();
+            assert!(
+                server
+                    .reload_failure()
+                    .unwrap()
+                    .contains(&format!("CN={name}"))
+            );
+            assert!(!admits(&server, &revoked).await && !admits(&server, &later).await);
+            assert!(admits(&server, &good).await);
+        }
+        let restarted = folder.with_revocation_list().unwrap();
+        assert_eq!(restarted.omission().is_some(), has_certificate);
+
+        folder.write("crl", &(list(&folder, &[]) + &list(&other, &[])));
+        assert!(server.reload().unwrap());
+        assert!(admits(&server, &revoked).await);
+    }
+}
+
+#[tokio::test]
+async fn a_ca_and_its_list_can_be_retired_in_any_order() {
+    for name in ["other", "ca"] {
+        for steps in ["ca list", "ca reload list", "list reload ca"] {
+            let (folder, _) = two_issuers(Authority::named(name), Folder::new());
+            let server = folder.with_revocation_list().unwrap();
+            for step in steps.split(' ') {
+                match step {
+                    "ca" => folder.write("ca.pem", &folder.authority.pem),
+                    "list" => folder.revoke(&[]),
+                    _ => assert_eq!(server.reload().is_ok(), steps.starts_with("ca")),
+                }
+            }
+            server.reload().unwrap();
+            assert_eq!(server.omission(), None, "{name}: {steps}");
+            assert!(admits(&server, &folder.peer("peer", &["localhost"], 1)).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_lost_list_of_an_intermediate_is_kept_for_its_own_certificates() {
+    let (folder, key) = (Folder::new(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "middle");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let pem = params
+        .signed_by(&key, &folder.authority.issuer)
+        .unwrap()
+        .pem();
+    let issuer = Issuer::new(params, key);
+    let (folder, middle) = two_issuers(Authority { pem, issuer }, folder);
+    folder.write("ca.pem", &folder.authority.pem);
+    let [revoked, good] = [1, 2].map(|serial| {
+        let peer = middle.peer("peer", &["localhost"], serial);
+        let own = std::fs::read_to_string(middle.path("peer.pem")).unwrap();
+        middle.write("peer.pem", &(own + &middle.authority.pem));
+        peer.reload().unwrap();
+        peer
+    });
+    let server = folder.with_revocation_list().unwrap();
+    folder.revoke(&[]);
+    server.reload().unwrap();
+    assert!(server.omission().unwrap().contains("CN=middle"));
+    assert!(admits(&server, &good).await && !admits(&server, &revoked).await);
+    assert!(admits(&server, &folder.peer("peer", &["localhost"], 1)).await);
+    folder.write("crl", &(list(&folder, &[]) + &middle.authority.pem));
+    server.reload().unwrap_err();
 }
