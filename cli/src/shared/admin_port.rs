@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderValue, Request, Response, header};
+use axum::http::{HeaderValue, Request, Response, StatusCode, header};
 use quorate_client::TlsOptions;
 use quorate_server::admin::access::{ACCESS_FILE, LOCAL_SCHEME};
 use quorate_server::config::DEFAULT_ADMIN_PORT;
@@ -26,6 +26,21 @@ pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(20);
 /// A session in a list takes some hundred bytes.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 const COMMANDS: &str = "/commands";
+/// The key that each plain-text rejection of the admin port names, and the advice for it.
+const REJECTIONS: [(&str, &str); 3] = [
+    (
+        "admin.forceHttps",
+        "the port requires TLS (admin.forceHttps): use https://",
+    ),
+    (
+        "admin.allowedHosts",
+        "the port rejects this host name: add it to admin.allowedHosts",
+    ),
+    (
+        "quorate.adminKeyOnly",
+        "the port requires its local key (quorate.adminKeyOnly): name the data directory, on the server",
+    ),
+];
 
 /// The credentials for a remote admin port. They are requested only if they are needed.
 pub(crate) trait Login {
@@ -44,6 +59,8 @@ pub(crate) struct AdminPort {
     path: String,
     authorization: Option<String>,
     is_elsewhere: bool,
+    /// Appended to errors. Empty unless the URL has no port.
+    port_hint: String,
 }
 
 impl AdminPort {
@@ -95,6 +112,7 @@ impl AdminPort {
             path,
             authorization: Some(format!("{LOCAL_SCHEME} {key}")),
             is_elsewhere: false,
+            port_hint: String::new(),
         })
     }
 
@@ -112,10 +130,19 @@ impl AdminPort {
         if host.is_empty() || rest.contains(is_odd) || !matches!(scheme, "http" | "https") {
             bail!(Usage: "expected http://HOST:PORT or https://HOST:PORT; pass credentials with --auth");
         }
-        let (host, port) = host
+        let written = host
             .rsplit_once(':')
-            .and_then(|(host, port)| Some((host, port.parse().ok()?)))
-            .unwrap_or((host, DEFAULT_ADMIN_PORT));
+            .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = written.unwrap_or((host, DEFAULT_ADMIN_PORT));
+        let port_hint = match written {
+            Some(_) => String::new(),
+            None => {
+                let usual = if scheme == "https" { 443 } else { 80 };
+                format!(
+                    "; a URL without a port means {port}, so for a proxy write {scheme}://{host}:{usual}"
+                )
+            }
+        };
         let name = format!("{host}:{port}");
         let tls = match scheme {
             "https" => {
@@ -141,6 +168,7 @@ impl AdminPort {
             path: path.to_owned(),
             authorization: None,
             is_elsewhere: true,
+            port_hint,
         })
     }
 
@@ -178,25 +206,55 @@ impl AdminPort {
     }
 
     fn no_response(&self, error: &io::Error) -> Failure {
-        let (name, has_tls) = (&self.name, self.endpoint.tls.is_some());
+        let (name, hint, has_tls) = (&self.name, &self.port_hint, self.endpoint.tls.is_some());
         if has_tls && is_refusal(error) {
             let error = error
                 .to_string()
                 .replace("this server's certificate", "the client certificate");
             return failure!(Unavailable: "TLS handshake with {name} failed ({error}): check --ca and --cert, and that the \
-                server has admin.forceHttps=true");
+                server has admin.forceHttps=true and trusts the certificate's CA (admin.ssl.trustStore.location){hint}");
         }
-        let scheme = match self.is_elsewhere
-            && !has_tls
-            && error.kind() != io::ErrorKind::ConnectionRefused
-        {
-            true => {
-                "; check that this is the admin port, and with admin.forceHttps=true, use https://"
+        let is_loopback = self
+            .endpoint
+            .addresses
+            .iter()
+            .all(|it| it.ip().is_loopback());
+        let advice = match (self.is_elsewhere, error.kind()) {
+            (false, _) => "check that it is running",
+            (true, io::ErrorKind::ConnectionRefused) if is_loopback => {
+                "check that it is running, and its admin.serverAddress, admin.serverPort and admin.enableServer"
             }
-            false => "",
+            (true, io::ErrorKind::ConnectionRefused) => {
+                "check that it is running; its admin port listens only on loopback unless admin.serverAddress is set, so set \
+                 that, or run the command on the server"
+            }
+            _ if has_tls => "check that it is running, and that this is its admin port",
+            _ => {
+                "check that it is running and that this is its admin port; with admin.forceHttps=true, use https://"
+            }
         };
-        failure!((self.unavailable()): "no response from the server at {name} ({error}): check that it is running and that \
-            admin.enableServer is on{scheme}")
+        failure!((self.unavailable()): "no response from the server at {name} ({error}): {advice}{hint}")
+    }
+
+    /// Explains a response that is not the result of a command: it is from a proxy, another program, or a check of the port.
+    fn unexpected(&self, status: StatusCode, body: &[u8]) -> Failure {
+        let (name, hint, body) = (&self.name, &self.port_hint, String::from_utf8_lossy(body));
+        if body.contains("admin.needClientAuth") {
+            return failure!(Denied: "{name} requires a client certificate (admin.needClientAuth): pass --cert");
+        }
+        let (advice, hint) = match REJECTIONS.iter().find(|(mark, _)| body.contains(mark)) {
+            Some((_, advice)) => (*advice, ""),
+            None if status.is_server_error() => (
+                "if a proxy is in front of the server, check that the server is running and that the proxy can reach its \
+                 admin.serverAddress",
+                hint.as_str(),
+            ),
+            None => (
+                "this is not the response of an admin command: check the URL, admin.commandURL, and any proxy in between",
+                hint.as_str(),
+            ),
+        };
+        failure!((self.unavailable()): "{name} responded with status {status}: {advice}{hint}")
     }
 
     fn send(
@@ -225,19 +283,15 @@ impl AdminPort {
     }
 
     fn interpret(&self, response: Response<Download>) -> Result<Value, Failure> {
-        let (name, unavailable) = (&self.name, self.unavailable());
+        let name = &self.name;
         let (status, mut body) = (response.status(), Vec::new());
         let mut download = response.into_body().take(ANSWER_BYTES_MAX);
         let read = download.read_to_end(&mut body);
         read.map_err(|error| self.no_response(&error))?;
+        let answer = serde_json::from_slice::<Value>(&body).ok();
+        let answer = answer.filter(|it| status.is_success() || it["error"].is_string());
+        let answer = answer.ok_or_else(|| self.unexpected(status, &body))?;
         let status = status.as_str();
-        let answer: Value = serde_json::from_slice(&body).map_err(|_| {
-            match String::from_utf8_lossy(&body).contains("admin.needClientAuth") {
-                true => failure!(Denied: "{name} requires a client certificate (admin.needClientAuth): pass --cert"),
-                false => failure!((unavailable): "{name} is not a Quorate server's admin port: check the port, and that \
-                    the server has not stopped"),
-            }
-        })?;
         match answer["error"].as_str() {
             None => Ok(answer),
             Some(error) if self.path.is_empty() => {
@@ -285,4 +339,54 @@ pub(crate) fn access(places: &Places) -> Result<(SocketAddr, String), Failure> {
     let parts = text.trim().split_once(' ');
     let parts = parts.and_then(|(address, key)| Some((address.parse().ok()?, key.to_owned())));
     parts.ok_or_else(|| unusable("the file is corrupt: restart the server to rewrite it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    fn port_at(host: &str) -> AdminPort {
+        AdminPort::elsewhere("http", host, || Ok(None)).expect("a valid URL")
+    }
+
+    #[test]
+    fn an_unexpected_response_is_a_failure_that_names_its_status_and_cause() {
+        for (status, body, fact) in [
+            ("502", "<html>Bad Gateway</html>", "proxy"),
+            ("503", r#"{"message":"no upstream"}"#, "proxy"),
+            ("403", "add it to admin.allowedHosts", "admin.allowedHosts"),
+            ("404", "not found", "admin.commandURL"),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let port = port_at(&listener.local_addr().unwrap().to_string());
+            let proxy = std::thread::spawn(move || {
+                let (mut stream, _) = listener.accept().unwrap();
+                let mut lines = BufReader::new(&stream).lines();
+                while !lines.next().unwrap().unwrap().is_empty() {}
+                write!(stream, "HTTP/1.0 {status} X\r\n\r\n{body}").unwrap();
+            });
+            let failure = port.ask("POST", "drain", DEFAULT_LIMIT).unwrap_err();
+            proxy.join().unwrap();
+            assert_eq!(failure.exit, Exit::Unavailable);
+            let message = failure.message;
+            assert!(
+                message.contains(status) && message.contains(fact),
+                "{message}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_refused_connection_names_the_listen_address_and_an_assumed_port() {
+        let refused = io::ErrorKind::ConnectionRefused.into();
+        for (host, is_assumed) in [("192.0.2.1", true), ("192.0.2.1:8080", false)] {
+            let message = port_at(host).no_response(&refused).message;
+            assert!(message.contains("admin.serverAddress"), "{message}");
+            assert!(!message.contains("admin.enableServer"), "{message}");
+            assert_eq!(message.contains("http://192.0.2.1:80"), is_assumed);
+        }
+    }
 }

@@ -109,7 +109,12 @@ fn an_https_admin_port_serves_commands_only_to_trusted_certificates() {
         "{PEER_FILES}admin.forceHttps=true\nadmin.needClientAuth=true\n"
     ));
     for (path, ca, client, expected) in [
-        ("/livez", None, None, None),
+        ("/livez", None, None, Some(200)),
+        ("/readyz?voting", None, None, Some(200)),
+        ("/metrics", None, None, Some(400)),
+        ("/console/", None, None, Some(400)),
+        ("/bootstrap", None, None, Some(400)),
+        ("/commands/stat", None, None, Some(400)),
         ("/livez", OURS, None, Some(200)),
         ("/readyz?voting", OURS, None, Some(200)),
         ("/metrics", OURS, None, Some(403)),
@@ -215,6 +220,36 @@ fn missing_files_stop_only_a_server_whose_admin_port_requires_tls() {
     said(&lab.run("check @/zoo.cfg"), 2);
     let _server = lab.start(&format!("{missing}admin.portUnification=true\n"));
     assert_eq!(lab.get(lab.admin, "/livez", None, None), Some(200));
+}
+
+#[test]
+fn one_client_certificate_passes_both_ports_when_servers_have_their_own_ca() {
+    let (lab, secure) = (Lab::new(), reserve_port());
+    let _server = lab.start(&format!(
+        "{PEER_FILES}secureClientPort={secure}\nsecureClientPortAddress=127.0.0.1\nssl.keyStore.location=@/ours/127.0.0.1.pem\n\
+         ssl.trustStore.location=@/ours/ca.pem\nssl.server.trustStore.location=@/theirs/ca.pem\nadmin.forceHttps=true\n\
+         admin.needClientAuth=true\nadmin.ssl.trustStore.location=@/theirs/ca.pem\nadmin.ssl.allowedCommonNames=client\n"
+    ));
+    let run_as = |name: &str, words: &str| {
+        lab.run(&format!("{words} --server 127.0.0.1:{secure} --ca @/ours/ca.pem --cert @/{name}.pem --auth digest:super:secret"))
+    };
+    said(&run_as("theirs/client", "create /app"), 0);
+    assert!(!run_as("ours/client", "ls /").status.success());
+    let url = format!("https://127.0.0.1:{}", lab.admin);
+    said(
+        &run_as(
+            "theirs/client",
+            &format!("undo /app --from {url} --latest --dry-run"),
+        ),
+        0,
+    );
+    for (name, code) in [
+        ("theirs/client", 0),
+        ("ours/client", 8),
+        ("theirs/127.0.0.1", 8),
+    ] {
+        said(&run_as(name, &format!("limits --admin {url}")), code);
+    }
 }
 
 mod ci_tier {

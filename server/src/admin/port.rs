@@ -184,15 +184,14 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
                 shared.serve_local_commands_at(address);
             }
         }
-        let plain = match config.is_tls_only {
-            true => PlainClients::Refused,
-            false => PlainClients::Served,
-        };
         let secure = |stream: Stream| {
             // SIGHUP reloads the running server's credentials.
             let running = shared.node().ok().and_then(|it| it.http_tls.admin.clone());
             match &own.admin {
-                Some(own) => stream.with_tls(running.as_ref().unwrap_or(own).acceptor(), plain),
+                Some(own) => stream.with_tls(
+                    running.as_ref().unwrap_or(own).acceptor(),
+                    PlainClients::Served,
+                ),
                 None => stream,
             }
         };
@@ -201,7 +200,11 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
         } else {
             &router
         };
-        http::serve_with(listener, router.clone(), idle, secure, stop.clone()).await;
+        let router = match config.is_tls_only {
+            true => router.clone().layer(middleware::from_fn(require_tls)),
+            false => router.clone(),
+        };
+        http::serve_with(listener, router, idle, secure, stop.clone()).await;
     };
     let local = async {
         let listening = stop.run_until_cancelled(listen((Ipv4Addr::LOCALHOST, 0).into()));
@@ -229,6 +232,25 @@ async fn outside_pauses(
     pause.outside(next.run(request)).await
 }
 
+fn is_probe(request: &Request) -> bool {
+    matches!(request.uri().path(), "/livez" | "/ready" | "/readyz")
+}
+
+/// Rejects plaintext requests, except probes from loopback, which need no credentials and cross no network.
+async fn require_tls(Extension(peer): Extension<Peer>, request: Request, next: Next) -> Response {
+    let is_local = peer.address.ip().to_canonical().is_loopback();
+    if peer.is_encrypted() || (is_local && is_probe(&request)) {
+        return next.run(request).await;
+    }
+    let text = "this port requires TLS (admin.forceHttps): use https://\n";
+    (
+        StatusCode::BAD_REQUEST,
+        [(header::CONNECTION, "close")],
+        text,
+    )
+        .into_response()
+}
+
 /// With `admin.needClientAuth=true`, rejects a TLS client without a certificate. A kubelet has none, so probes are exempt.
 async fn check_certificate(
     State(shared): State<Arc<Shared>>,
@@ -239,7 +261,7 @@ async fn check_certificate(
     let tls = shared.config.tls.as_ref();
     let is_needed = tls.is_some_and(|tls| tls.client_auth == ClientAuth::Need)
         && peer.is_encrypted()
-        && !matches!(request.uri().path(), "/livez" | "/ready" | "/readyz");
+        && !is_probe(&request);
     if !is_needed || peer.has_certificate() {
         return next.run(request).await;
     }
