@@ -455,3 +455,21 @@ fn the_gateway_can_be_turned_off() {
         assert!(response.contains(status), "{response}");
     }
 }
+
+#[test]
+fn a_check_does_not_count_members_that_only_etcds_data_can_tell() {
+    let lab = Lab::new();
+    let warns = |members: &[&str]| {
+        let flags = format!(
+            "--check --name=a --listen-client-urls=unix://a.sock {}",
+            member_flags("a", members)
+        );
+        said(&lab.etcd(&flags).output().unwrap(), 0).contains("WARNING: --initial-cluster:")
+    };
+    assert!(warns(&["a"]));
+    fs::create_dir_all(lab.path("a.etcd/member/snap")).unwrap();
+    fs::write(lab.path("a.etcd/member/snap/db"), "").unwrap();
+    assert!(!warns(&["a", "b", "c"]));
+    // The flag of a cluster's first member often names only that member.
+    assert!(!warns(&["a"]));
+}

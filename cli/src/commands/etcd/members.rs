@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
 use quorate_server::clock::{Clock as _, SystemClock};
-use quorate_server::config::{FullConfig, Member, Override, Role};
+use quorate_server::config::{ConfigWarning, FullConfig, Member, Override, Place, Role};
 use quorate_server::discover_members_with;
 use quorate_server::founding::is_prepared;
 use quorate_server::offline::Folders;
@@ -27,6 +27,8 @@ const LINES_FILE: &str = "members.cfg";
 const HEADER: &str = "# The members of this server's ensemble, written by `quorate etcd`.\n";
 /// Followed by this server's ID, unless the lines were taken from the flags.
 const OWN_ID: &str = "# This server: ";
+/// What messages name as the origin of the members.
+const SOURCE: &str = "--initial-cluster";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -139,6 +141,12 @@ pub(super) fn assume(
 }
 
 impl Assumed {
+    /// Returns true if `warning` is about the placeholder for the members in etcd's data, which only a start can read.
+    pub(super) fn is_about_placeholder(&self, warning: &ConfigWarning) -> bool {
+        matches!(self.next, Next::Migrate)
+            && matches!(&warning.place, Place::Setting { name } if name == SOURCE)
+    }
+
     /// Finds the members to start with. May change the data directory, and wait for peers.
     pub(super) fn confirm(
         self,
@@ -528,7 +536,7 @@ impl Membership {
         let setting = |key, value| Override {
             key,
             value,
-            name: "--initial-cluster".to_owned(),
+            name: SOURCE.to_owned(),
         };
         let lines = self
             .members

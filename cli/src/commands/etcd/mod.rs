@@ -105,9 +105,16 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
     let is_forced = force::apply(flags, data_dir, is_check)?;
     let assumed = members::assume(flags, data_dir, &translated.peer, is_forced)?;
     let (full, warnings) = load(&assumed.membership, &translated)?;
+    let _warnings = is_check.then(print_logged_warnings);
     Server::check(&full).map_err(serve::refuse_to_start)?;
     if is_check {
-        for warning in warnings {
+        quorate_server::internal::check_access(&full).map_err(|error| {
+            Failure::new(Exit::DataDirectory, super::check::access::explain(&error))
+        })?;
+        for warning in warnings
+            .iter()
+            .filter(|it| !assumed.is_about_placeholder(it))
+        {
             say!(std: "WARNING: {warning}");
         }
         say!(std: "{}", memory::describe(data_dir));
@@ -124,6 +131,22 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
         renumber.check();
     }
     ended
+}
+
+/// Prints the warnings that a start would log, such as those about TLS files, while the guard lives.
+fn print_logged_warnings() -> tracing::subscriber::DefaultGuard {
+    let fields =
+        tracing_subscriber::fmt::format::debug_fn(|out, field, value| match field.name() {
+            "message" => write!(out, "WARNING: {value:?}"),
+            name => write!(out, " {name}={value:?}"),
+        });
+    let log = tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::WARN)
+        .with_ansi(false)
+        .with_level(false)
+        .with_target(false)
+        .without_time();
+    tracing::subscriber::set_default(log.fmt_fields(fields).finish())
 }
 
 /// A running server reloads the links to its certificates and its saved members, so a second start must not change them.
