@@ -1,40 +1,32 @@
-//! One call, whichever way it has come: who makes it, its messages in both directions, and what it can ask of the server.
+//! One call, whichever way it has come: its caller, its memory, and its access to the server.
+
+mod api;
+mod handler;
+mod method;
 
 use std::any::TypeId;
-use std::marker::PhantomData;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::task::Poll;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream, StreamExt as _};
 use http::HeaderMap;
 use quorate_server::MemoryClaim;
-use quorate_server::config::EtcdOptions;
 use quorate_server::consensus::leadership::Leadership;
-use quorate_server::metrics::GrpcMethod;
 use quorate_server::services::Services;
 use quorate_server::serving::kv::KvError;
-use quorate_server::serving::kv_client::{AdmittedWrite, KvClient};
-use quorate_server::system::log_limit::LogLimit;
+use quorate_server::serving::kv_client::AdmittedWrite;
 use quorate_server::tasks;
 use quorate_state::kv::{self, Answer, Caller, Op, Request, Store};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use crate::budget::{Account, Budget, Charge, SMALL_BYTES};
+pub(crate) use self::api::{Api, Peer};
+pub(crate) use self::handler::{Handler, Messages, Streams};
+pub(crate) use self::method::{Login, Method, Rate};
+use crate::budget::{Charge, SMALL_BYTES};
 use crate::errors::{self, failed, limited, refused};
-use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing, Responses};
-use crate::services::METHODS;
-use crate::tokens::Tokens;
-use crate::turns::Turns;
-use crate::watches::Watches;
+use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing};
 use crate::wire::{Acknowledgement, Encoding, Format, ResponseHeader, Shape, TxnRequest};
 
 /// A message that is read at all may exceed the limit for requests by this much, as in etcd.
@@ -49,62 +41,15 @@ const DECODED_BYTES_PER_OP: usize = 2 << 10;
 const CALL_BYTES: usize = 2 << 10;
 /// A stream also holds its handler's state, a channel and HTTP/2's buffers. Idle streams measure 9 to 11 KiB.
 const STREAM_BYTES: usize = 10 << 10;
-/// Large reads that run concurrently, each on its own thread. With two, one long read does not delay all others.
-const LARGE_READS_MAX: usize = 2;
 /// The keep-alive calls of one connection that the budget never refuses. A client normally has one for all its leases. The
 /// number is limited because each call can hold unread responses.
 pub(crate) const KEEP_ALIVE_CALLS_MAX: usize = 8;
-const SNAPSHOTS_MAX: usize = 2;
 const KEEP_ALIVE_PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// The streams that only read and then end, which low memory does not refuse.
 const READ_STREAM_PATHS: [&str; 2] = [
     "/etcdserverpb.KV/RangeStream",
     "/etcdserverpb.Maintenance/Snapshot",
 ];
-
-/// How often it is looked whether there is a leader, and how many looks without one end streams that ask for one:
-/// about three election timeouts.
-const LEADER_LOOK: Duration = Duration::from_millis(200);
-const LOOKS_WITHOUT_LEADER: u32 = 15;
-
-/// What all calls to one run of a server share.
-pub(crate) struct Api {
-    pub(crate) server: Arc<Services>,
-    pub(crate) watches: Watches,
-    pub(crate) tokens: Tokens,
-    /// One page of metrics, or one hash of all keys, is made at a time.
-    pub(crate) scans: Turns,
-    pub(crate) large_reads: Turns,
-    pub(crate) budget: Arc<Budget>,
-    /// A snapshot keeps the values that are overwritten while it is sent.
-    pub(crate) snapshots: Arc<Semaphore>,
-    /// In the order of [`METHODS`].
-    method_metrics: Vec<Arc<GrpcMethod>>,
-    budget_warnings: LogLimit,
-    refusal_warnings: LogLimit,
-    /// Whether there has been no leader for a while.
-    is_leaderless: watch::Sender<bool>,
-}
-
-/// The other end of a connection.
-pub(crate) struct Peer {
-    pub(crate) api: Arc<Api>,
-    pub(crate) address: IpAddr,
-    /// Its way to the store, within the limits that operators have set.
-    pub(crate) client: KvClient,
-    /// The common name of its certificate.
-    pub(crate) name: Option<String>,
-    /// It is to go to another server.
-    pub(crate) leave: CancellationToken,
-    /// For its calls, requests and responses.
-    pub(crate) account: Arc<Account>,
-    /// Separate, so that a connection with all the watches it may have can still receive their events.
-    pub(crate) watch_account: Arc<Account>,
-    /// One turn, taken before one of [`Api::large_reads`].
-    pub(crate) large_reads: Turns,
-    /// Has [`KEEP_ALIVE_CALLS_MAX`] permits.
-    pub(crate) keep_alives: Arc<Semaphore>,
-}
 
 #[derive(Clone)]
 pub(crate) struct Call {
@@ -124,342 +69,12 @@ pub(crate) struct Call {
     _charge: Arc<Charge>,
 }
 
-/// The encoded requests of a call. An error is the last.
-pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
-
-/// A call by its name, with what answers it.
-pub(crate) struct Method {
-    /// Of gRPC, and of the gateway below `/v3/`.
-    pub(crate) path: &'static str,
-    pub(crate) gateway: &'static [&'static str],
-    pub(crate) login: Login,
-    pub(crate) rate: Rate,
-    pub(crate) handler: Handler,
-    /// Its place in [`METHODS`].
-    pub(crate) index: usize,
-}
-
-/// Who may make a call while authentication is enabled. Its handler or the store checks the exact permission; this is
-/// checked before a request of more than [`UNCHECKED_BYTES_MAX`] is read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Login {
-    /// These calls have small requests, so a large one needs a user too.
-    None,
-    User,
-    Root,
-}
-
-/// How a call counts against the rate limits that operators set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rate {
-    /// Its handler has each read, write or new watch admitted.
-    PerOperation,
-    /// It counts as one read before its handler runs.
-    PerCall,
-    /// It is a probe, or lock holders depend on it.
-    Exempt,
-}
-
 /// The largest request that is read and replicated before its permission is checked. The store refuses it then, in the
 /// order of errors that etcd has, and the audit log records the refusal.
 pub(crate) const UNCHECKED_BYTES_MAX: usize = 4 << 10;
 
-type Unary = dyn Fn(Call, Bytes) -> BoxFuture<'static, Result<Outgoing, Status>> + Send + Sync;
-type Streaming = dyn Fn(Call, Messages, mpsc::Sender<Outgoing>) -> BoxFuture<'static, Result<(), Status>>
-    + Send
-    + Sync;
-
 /// Charges a response, given the bytes of its lists and of its buffers.
 type Charging = fn(&Call, usize, usize) -> Result<Charge, Status>;
-
-pub(crate) enum Handler {
-    Unary(Box<Unary>),
-    Streaming(Box<Streaming>),
-}
-
-/// The two directions of a call that streams.
-pub(crate) struct Streams<Q, A> {
-    call: Call,
-    requests: Messages,
-    /// For the request that is being handled.
-    request_charge: Option<Charge>,
-    responses: mpsc::Sender<Outgoing>,
-    kinds: PhantomData<fn(A) -> Q>,
-}
-
-impl Handler {
-    /// For a call that may change something. Its response is never refused for lack of memory, so it must either be small
-    /// or have been reserved before.
-    pub(crate) fn unary<Q: Shape, A: Shape, F>(answer: fn(Call, Q) -> F) -> Self
-    where
-        F: Future<Output = Result<A, Status>> + Send + 'static,
-    {
-        Self::unary_with_size(answer, Q::encoded_len)
-    }
-
-    /// Like [`Handler::unary`], where `size` returns the bytes of a request that count against the size limit.
-    pub(crate) fn unary_with_size<Q: Shape, A: Shape, F>(
-        answer: fn(Call, Q) -> F,
-        size: fn(&Q) -> usize,
-    ) -> Self
-    where
-        F: Future<Output = Result<A, Status>> + Send + 'static,
-    {
-        Self::with_one_response(answer, size, |call, lists, buffers| {
-            Ok(call.peer.account.force(lists + buffers))
-        })
-    }
-
-    /// For a unary call that changes nothing, and so can still be refused when its response is ready.
-    pub(crate) fn query<Q: Shape, A: Shape, F>(answer: fn(Call, Q) -> F) -> Self
-    where
-        F: Future<Output = Result<A, Status>> + Send + 'static,
-    {
-        Self::with_one_response(answer, Q::encoded_len, |call, lists, buffers| {
-            call.charge(lists + buffers)
-        })
-    }
-
-    fn with_one_response<Q: Shape, A: Shape, F>(
-        answer: fn(Call, Q) -> F,
-        size: fn(&Q) -> usize,
-        charge: Charging,
-    ) -> Self
-    where
-        F: Future<Output = Result<A, Status>> + Send + 'static,
-    {
-        Self::Unary(Box::new(move |mut call, request| {
-            Box::pin(async move {
-                call.authorize_size(request.len()).await?;
-                let (request, _request_charge) = call.decode::<Q>(request)?;
-                call.request_bytes = request.encoded_len();
-                if size(&request) > call.request_bytes_max {
-                    return Err(errors::too_large());
-                }
-                let response = answer(call.clone(), request).await?;
-                call.outgoing(response, charge)
-            })
-        }))
-    }
-
-    pub(crate) fn streaming<Q: Shape, A: Shape, F>(answer: fn(Call, Streams<Q, A>) -> F) -> Self
-    where
-        F: Future<Output = Result<(), Status>> + Send + 'static,
-    {
-        Self::Streaming(Box::new(move |call, requests, responses| {
-            let streams = Streams {
-                call: call.clone(),
-                requests,
-                request_charge: None,
-                responses,
-                kinds: PhantomData,
-            };
-            Box::pin(answer(call, streams))
-        }))
-    }
-}
-
-impl<Q: Shape, A: Shape> Streams<Q, A> {
-    /// `None` once the client has said all. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Result<Option<Q>, Status> {
-        self.request_charge = None;
-        let Some(bytes) = self.requests.next().await.transpose()? else {
-            return Ok(None);
-        };
-        let (request, charge) = self.call.decode(bytes)?;
-        self.request_charge = Some(charge);
-        Ok(Some(request))
-    }
-
-    /// The request of a call that has one.
-    pub(crate) async fn only(&mut self) -> Result<Q, Status> {
-        self.next().await?.ok_or_else(no_request)
-    }
-
-    /// Waits until the previous response has been taken, and so is no longer charged.
-    pub(crate) async fn ready(&mut self) -> Result<(), Status> {
-        self.responses
-            .reserve()
-            .await
-            .map(drop)
-            .map_err(disconnected)
-    }
-
-    /// Waits while the client does not read. Only the response's lists have to fit the budget: a stream cannot shrink the
-    /// buffers that one large value needs.
-    pub(crate) async fn send(&mut self, response: A) -> Result<(), Status> {
-        let permit = self.responses.reserve().await.map_err(disconnected)?;
-        permit.send(self.call.outgoing(response, |call, lists, buffers| {
-            // A charge of nothing would always fit.
-            let mut charge = call.charge(lists.max(1))?;
-            charge.force(lists + buffers);
-            Ok(charge)
-        })?);
-        Ok(())
-    }
-}
-
-fn disconnected(_: mpsc::error::SendError<()>) -> Status {
-    Status::cancelled("the client disconnected")
-}
-
-fn no_request() -> Status {
-    Status::invalid_argument("the call contains no request message")
-}
-
-impl Method {
-    pub(crate) fn streams(&self) -> bool {
-        matches!(self.handler, Handler::Streaming(_))
-    }
-
-    /// The responses. The call ends when they are dropped.
-    pub(crate) async fn answer(
-        &'static self,
-        call: Call,
-        mut requests: Messages,
-    ) -> Result<Responses, Status> {
-        let tally = CallTally::begin(&call, self);
-        if call.needs_leader && call.leadership() == Leadership::Unknown {
-            return tally.end(Err(errors::no_leader()));
-        }
-        if self.rate == Rate::PerCall
-            && let Err(status) = Box::pin(call.begin_read(None)).await
-        {
-            return tally.end(Err(status));
-        }
-        match &self.handler {
-            Handler::Unary(answer) => {
-                let response = async {
-                    let request = requests.next().await.ok_or_else(no_request)??;
-                    match requests.next().await {
-                        None => answer(call, request).await,
-                        Some(_) => Err(Status::invalid_argument(
-                            "the call contains more than one request message",
-                        )),
-                    }
-                };
-                let response = tally.end(response.await)?;
-                Ok(stream::iter([Ok(response)]).boxed())
-            }
-            Handler::Streaming(answer) => {
-                let (responses, unsent) = mpsc::channel(1);
-                let answering = answer(call.clone(), requests.fuse().boxed(), responses);
-                let answering = async move { tally.end(call.while_served(answering).await) };
-                Ok(drive(Box::pin(answering), unsent))
-            }
-        }
-    }
-}
-
-/// Counts one call. If it is dropped before it has ended, the client has cancelled the call.
-struct CallTally {
-    peer: Arc<Peer>,
-    method: &'static Method,
-    began: Instant,
-    code: Code,
-}
-
-impl CallTally {
-    fn begin(call: &Call, method: &'static Method) -> Self {
-        let metrics = &call.api().method_metrics[method.index];
-        metrics.started.fetch_add(1, Relaxed);
-        Self {
-            peer: Arc::clone(&call.peer),
-            method,
-            began: Instant::now(),
-            code: Code::Cancelled,
-        }
-    }
-
-    fn end<T>(mut self, result: Result<T, Status>) -> Result<T, Status> {
-        self.code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
-        result
-    }
-}
-
-impl Drop for CallTally {
-    fn drop(&mut self) {
-        let (api, is_unary) = (&self.peer.api, !self.method.streams());
-        if is_unary {
-            let metrics = &api.method_metrics[self.method.index];
-            metrics.handling.record_span(self.began.elapsed());
-        }
-        let key = (self.method.path, is_unary, errors::name_of(self.code));
-        *api.server.metrics.grpc_calls.lock().entry(key).or_default() += 1;
-    }
-}
-
-/// What a handler sends, and then its error. It runs while these are waited for, so it needs no task.
-fn drive(
-    answering: BoxFuture<'static, Result<(), Status>>,
-    mut unsent: mpsc::Receiver<Outgoing>,
-) -> Responses {
-    let (mut answering, mut failure) = (Some(answering), None);
-    let responses = stream::poll_fn(move |context| {
-        if let Some(Poll::Ready(result)) = answering.as_mut().map(|it| it.as_mut().poll(context)) {
-            (answering, failure) = (None, result.err());
-        }
-        let next = unsent.poll_recv(context);
-        next.map(|next| next.map(Ok).or_else(|| failure.take().map(Err)))
-    });
-    responses.boxed()
-}
-
-impl Api {
-    pub(crate) fn new(server: Arc<Services>) -> Self {
-        let register = |it: &Method| server.metrics.grpc.method(it.path, !it.streams());
-        Self {
-            watches: Watches::new(Arc::clone(&server.replica)),
-            tokens: Tokens::new(server.extra_config().etcd.token_ttl),
-            snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
-            method_metrics: METHODS.iter().map(register).collect(),
-            scans: Turns::new(1),
-            large_reads: Turns::new(LARGE_READS_MAX),
-            budget: Budget::new(server.kv_memory_budget_bytes()),
-            budget_warnings: LogLimit::default(),
-            refusal_warnings: LogLimit::default(),
-            is_leaderless: watch::Sender::new(false),
-            server,
-        }
-    }
-
-    pub(crate) fn options(&self) -> &EtcdOptions {
-        &self.server.extra_config().etcd
-    }
-
-    /// Tells streams when there has been no leader for a while. It never ends.
-    pub(crate) async fn watch_leader(&self) {
-        let mut looks = 0_u32;
-        loop {
-            tokio::time::sleep(LEADER_LOOK).await;
-            looks = match self.server.consensus.leadership() {
-                Leadership::Unknown => looks.saturating_add(1),
-                _ => 0,
-            };
-            let is_so = looks >= LOOKS_WITHOUT_LEADER;
-            self.is_leaderless
-                .send_if_modified(|was| std::mem::replace(was, is_so) != is_so);
-        }
-    }
-}
-
-impl Peer {
-    /// Logs that the memory budget has refused something, and returns the error for the client.
-    pub(crate) fn over_budget(&self, is_stream: bool) -> Status {
-        if let Some(left_out) = self.api.budget_warnings.next() {
-            tracing::warn!(
-                peer = %self.address,
-                held_bytes = self.account.held_bytes(),
-                watch_bytes = self.watch_account.held_bytes(),
-                budget_bytes = self.api.budget.bytes_max,
-                left_out,
-                "rejected an etcd request: its connection has used its share of the memory budget; check the client, or raise \
-                 quorate.memoryBudgetBytes"
-            );
-        }
-        errors::over_budget(is_stream)
-    }
-}
 
 impl Call {
     pub(crate) fn new(
