@@ -3,8 +3,8 @@
 //!
 //! | Part | Job | Layer |
 //! | --- | --- | --- |
-//! | [`rules`] | The decisions, as pure functions | `cluster` |
-//! | [`contact`] | What servers that share no ensemble report to each other | `cluster` |
+//! | [`rules`] | The decisions, as pure functions | `membership` |
+//! | [`contact`] | What servers that share no ensemble report to each other | `membership` |
 //! | [`files`] | Migration, restore, recovery, markers and the ledger | `repair` |
 //! | [`start`] | Takes a server from its directories to data that Raft can run with | `server` |
 //! | [`founder`] | Executes the steps of a bootstrap | `server` |

@@ -1,6 +1,6 @@
 //! Recovery from a single data directory, as operators do it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,6 +8,10 @@ use bytes::Bytes;
 use quorate_state::{Action, State};
 
 use super::*;
+use crate::bootstrap::files::{OnUndecodable, first_zxid};
+use crate::raft::snapshot_io;
+use crate::raft::types::PeerNode;
+use crate::repair::offline::Folders;
 use crate::repair::offline::check::{Start, check};
 use crate::repair::offline::maker::{BLANK, MEMBERSHIP, Maker, data, options, sound};
 use crate::storage::log::inspect::{Batch, Item};
