@@ -23,6 +23,7 @@ mod signals;
 mod suggest;
 mod throttle;
 mod ticket;
+mod undo;
 mod verb;
 mod verbs;
 mod writes;

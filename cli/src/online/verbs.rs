@@ -2,12 +2,12 @@
 
 use std::pin::Pin;
 
-use super::Cli;
-use super::browse::{cp, diff, du, edit, find, grep, tree, undo, watch};
+use super::browse::{cp, diff, du, edit, find, grep, tree, watch};
 use super::cluster::{health, limits, membership, sessions, status, top};
 use super::etcd::kv;
 use super::lock::{ask, elect, hold, limit, penalties, who};
 use super::znode::{acl, create, get, ls, quota, rm, set, stat, sync, txn};
+use super::{Cli, undo};
 use crate::{Exit, Failure};
 
 #[derive(clap::Subcommand)]

@@ -15,7 +15,7 @@ pub(crate) struct Below {
 }
 
 /// A path as people type it: a slash at its end does no harm.
-pub(super) fn path_of(given: &str) -> Result<String, Failure> {
+pub(in crate::online) fn path_of(given: &str) -> Result<String, Failure> {
     let path = given.trim_end_matches('/');
     match (given.starts_with('/'), path) {
         (true, "") => Ok("/".to_owned()),

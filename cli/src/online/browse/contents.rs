@@ -16,11 +16,11 @@ const BYTES_UNDER_WAY: u64 = 8 << 20;
 
 /// A znode with its data.
 #[derive(Debug)]
-pub(super) struct Content {
-    pub(super) znode: Znode,
-    pub(super) data: Bytes,
+pub(in crate::online) struct Content {
+    pub(in crate::online) znode: Znode,
+    pub(in crate::online) data: Bytes,
     /// Empty unless ACLs are wanted.
-    pub(super) acl: Vec<AclEntry>,
+    pub(in crate::online) acl: Vec<AclEntry>,
 }
 
 struct Reading {
@@ -30,7 +30,7 @@ struct Reading {
 }
 
 /// See the module.
-pub(super) struct Contents {
+pub(in crate::online) struct Contents {
     client: Client,
     walk: Walk,
     /// The znodes that the walk has returned in advance.
@@ -43,7 +43,7 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    pub(super) fn new(client: &Client, walk: Walk) -> Self {
+    pub(in crate::online) fn new(client: &Client, walk: Walk) -> Self {
         Self {
             client: client.clone(),
             walk,
@@ -56,14 +56,14 @@ impl Contents {
         }
     }
 
-    pub(super) fn with_acls(mut self) -> Self {
+    pub(in crate::online) fn with_acls(mut self) -> Self {
         self.wants_acls = true;
         self
     }
 
     /// Holds only about `bytes` of data at a time. It finishes the walk first, because each response that the walk has not
     /// taken yet keeps a receive buffer alive, with the data in it.
-    pub(super) async fn within(mut self, bytes: u64) -> Result<Self, Error> {
+    pub(in crate::online) async fn within(mut self, bytes: u64) -> Result<Self, Error> {
         while let Some(znode) = self.walk.next().await? {
             self.walked.push_back(znode);
         }
@@ -73,7 +73,7 @@ impl Contents {
 
     /// The next znode; `None` after the last. Of one that may not be read there is the stat alone.
     /// Fails as [`Walk::next`] does.
-    pub(super) async fn next(&mut self) -> Result<Option<Content>, Error> {
+    pub(in crate::online) async fn next(&mut self) -> Result<Option<Content>, Error> {
         loop {
             while !self.has_walked
                 && self.reading.len() < UNDER_WAY

@@ -15,11 +15,12 @@ mod lines;
 mod pattern;
 mod servers;
 pub(super) mod tree;
-pub(super) mod undo;
 mod walk;
 pub(super) mod watch;
 mod words;
 
-pub(super) use self::walk::{Walk, name};
+pub(super) use self::arguments::path_of;
+pub(super) use self::contents::Contents;
+pub(super) use self::walk::{Walk, Znode, name};
 pub(crate) use self::walk::{below, is_system, relative};
 pub(super) use self::words::parse_size;

@@ -54,7 +54,7 @@ impl Identities {
 }
 
 /// Whether a server has hidden a part of it from us. A copy of that would let nobody in.
-pub(in super::super) fn is_masked(acl: &[AclEntry]) -> bool {
+pub(in crate::online) fn is_masked(acl: &[AclEntry]) -> bool {
     acl.iter().any(|entry| {
         let (scheme, id) = entry.grantee();
         scheme == "digest" && id.ends_with(":x")

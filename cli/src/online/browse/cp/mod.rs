@@ -6,7 +6,7 @@ mod writes;
 
 use std::pin::{Pin, pin};
 
-pub(super) use self::acl::is_masked;
+pub(in crate::online) use self::acl::is_masked;
 use self::writes::Copies;
 use super::arguments::path_of;
 use super::contents::Contents;

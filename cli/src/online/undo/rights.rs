@@ -4,7 +4,7 @@ use quorate_client::{AclEntry, Perms};
 use quorate_protocol::{Acl, Id};
 use quorate_state::permits;
 
-use super::super::cp::is_masked;
+use crate::online::browse::cp::is_masked;
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 

@@ -23,7 +23,7 @@ use quorate_server::repair::history::{Moment, Record, Sequel};
 
 use self::report::{NAMED_MAX, Outcome, Progress, Step, summarize};
 use self::values::Loader;
-use super::arguments::path_of;
+use super::browse::path_of;
 use crate::online::contexts::unless_empty;
 use crate::online::counters::Budget;
 use crate::online::verb::*;

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use quorate_client::{AclEntry, Perms, Stat, Zxid};
 use quorate_state::{Numbers, ZnodeKind};
 
-use super::super::walk::Znode;
 use super::report::{ADDED, Action, CHANGED, Progress, Step};
 use super::rights::Rights;
 use super::values::Value;
+use crate::online::browse::Znode;
 use crate::online::counters::{
     Budget, COUNTER_VISIBLE_MAX, OPERATION_BYTES, counter_of, is_numbered, parent_of,
     steps_per_transaction,

@@ -9,14 +9,13 @@ use quorate_protocol::frame::MAX_FRAME_BYTES_DEFAULT;
 use quorate_server::repair::history::Excerpt;
 use quorate_state::{Numbers, StoredZnode};
 
-use super::super::contents::Contents;
-use super::super::walk::{Walk, below, is_system, relative};
 use super::Undo;
 use super::report::{Progress, Step, block};
 use super::rights::Rights;
 use super::tree_plan::{Current, Live, Old, Plan, Terms, compare};
 use super::values::{Loader, Value};
 use super::{capacity, tree_writes, unseen};
+use crate::online::browse::{Contents, Walk, below, is_system, relative};
 use crate::online::counters::{is_numbered, parent_of};
 use crate::online::ensemble::{self, Ensemble, read_virtual};
 use crate::online::throttle::unthrottled;
