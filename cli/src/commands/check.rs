@@ -246,8 +246,12 @@ fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullConfig>) {
         tracing::subscriber::with_default(log, || configuration::check_with(file, overrides));
     let lines = lines.0.lock().unwrap_or_else(PoisonError::into_inner);
     let lines = String::from_utf8_lossy(&lines);
-    let lines = lines.lines().map(|line| line.trim().to_owned());
-    verdict.warnings.extend(lines);
+    for line in lines.lines().map(|line| line.trim().to_owned()) {
+        // Ports that share a file log the same warning.
+        if !verdict.warnings.contains(&line) {
+            verdict.warnings.push(line);
+        }
+    }
     (verdict, full)
 }
 
