@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
 use crate::lone::{Lone, wait};
-use crate::run::{quorate, said, text};
+use crate::run::{quorate, said, text, until};
 use crate::takeover::zookeeper_goes_on;
 
 /// Runs the server in `directory`, and returns the zxid of a write.
@@ -65,4 +66,43 @@ fn a_restore_on_a_new_disk_continues_above_later_backups_or_the_given_zxid() {
     fs::write(directory.path().join("damaged.tar"), "no backup").expect("a file");
     let token = next_token(directory.path());
     assert!(restored(&[]) > token);
+}
+
+#[test]
+fn a_server_restored_on_a_new_disk_continues_above_what_its_peer_has_set_aside() {
+    let (old, backup, token) = migrated_again();
+    let new = TempDir::new().expect("a directory");
+    let line = |id| {
+        format!(
+            "server.{id}=127.0.0.1:{}:{}\n",
+            reserve_port(),
+            reserve_port()
+        )
+    };
+    let lines = line(1) + &line(2) + "initLimit=10\nsyncLimit=5\n";
+    run(&["set-aside", text(&old.path().join("data"))]);
+    let mut servers = [(&new, "1"), (&old, "2")].map(|(directory, id)| {
+        let server = Lone::of(
+            env!("CARGO_BIN_EXE_quorate").into(),
+            directory.path(),
+            &lines,
+        );
+        fs::create_dir_all(server.data()).expect("a directory");
+        fs::write(server.data().join("myid"), id).expect("a file");
+        server
+    });
+    run(&[
+        "snapshot",
+        "restore",
+        text(&backup),
+        text(&servers[0].config()),
+    ]);
+    servers.iter_mut().for_each(Lone::start);
+    until("the ensemble serves", || {
+        quorate(&["sync", "/", "--server", &servers[0].address()])
+            .status
+            .success()
+    });
+    let stat = wait(async { servers[0].client().await.set("/", "").await });
+    assert!(stat.expect("it is written").mzxid.0 > token);
 }

@@ -122,6 +122,14 @@ pub(crate) async fn found(
         dir.refuse_accepted()?;
     }
     let snapshot = record.map(|it| dir.snapshot(it.ensemble)).transpose()?;
+    let zxid_min = local
+        .seed
+        .iter()
+        .map(|it| it.state.last_zxid())
+        .fold(terms.proposal.1, Zxid::max);
+    if zxid_min > files::first_zxid(terms.clock.wall_ms()) {
+        terms.admission.exchange().set_zxid_min(zxid_min.0);
+    }
     let founder = Founder {
         source: local.seed.as_ref().map(|seed| seed.source),
         replaces: (local.seed.as_ref().and_then(|seed| seed.prepared))
@@ -378,12 +386,24 @@ impl Founder<'_> {
     ) -> Result<(), StorageError> {
         let members = self.first_membership(round);
         let (mut ensemble, mut zxid) = self.terms.proposal;
+        let reports = round.responses.values().flat_map(|it| &it.report);
+        let peers_min = Zxid(reports.filter_map(|it| it.zxid_min).fold(0, i64::max));
+        zxid = zxid.max(peers_min);
         let mut state = match self.seed.take() {
             None => files::first_state(zxid, &members),
             Some(Seed {
                 state, prepared, ..
             }) => {
                 match prepared {
+                    // This is not the history that the restore has prepared, so it gets an id of its own.
+                    Some((_, continued))
+                        if origin.kind == Kind::Backup && peers_min > state.last_zxid() =>
+                    {
+                        self.stored.continued = Continued {
+                            since: zxid.0,
+                            ..continued
+                        };
+                    }
                     Some(prepared) => {
                         (ensemble, self.stored.continued) = prepared;
                         zxid = state.last_zxid();

@@ -84,9 +84,9 @@ fn zxid(text: &str) -> Result<i64, &'static str> {
         Some(digits) => i64::from_str_radix(digits, 16),
         None => text.parse(),
     };
-    // Session IDs have no room for more.
-    let valid = parsed.ok().filter(|it| (0..1 << 55).contains(it));
-    valid.ok_or("expected a number below 2^55, in decimal or with 0x")
+    // Session IDs have room for 2^55, and later zxids must fit too.
+    let valid = parsed.ok().filter(|it| (0..1 << 54).contains(it));
+    valid.ok_or("expected a number below 2^54, in decimal or with 0x")
 }
 
 /// What is printed as JSON by `restore`.

@@ -94,6 +94,9 @@ pub(crate) struct Report {
     /// That of its data directory. Release 0.3.0 sends neither this nor `addresses`.
     pub(crate) incarnation: Option<u64>,
     pub(crate) addresses: Addresses,
+    /// The lowest first zxid of a new ensemble, if this server knows of zxids that are ahead of the clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) zxid_min: Option<i64>,
     token_hash: Option<[u8; 32]>,
 }
 
@@ -205,6 +208,10 @@ impl Exchange {
 
     pub(crate) fn is_undecided(&self) -> bool {
         matches!(self.published.lock().report.phase, Phase::Undecided(_))
+    }
+
+    pub(crate) fn set_zxid_min(&self, zxid: i64) {
+        self.published.lock().report.zxid_min = Some(zxid);
     }
 
     pub(crate) fn set_busy(&self, is_busy: bool) {

@@ -61,7 +61,7 @@ fn above(used: impl Iterator<Item = i64>, wall_ms: i64) -> Zxid {
 }
 
 /// The highest zxid that a history can have reached `age_ms` after `zxid`.
-fn reached(zxid: i64, age_ms: i64) -> i64 {
+pub(super) fn reached(zxid: i64, age_ms: i64) -> i64 {
     zxid.saturating_add(age_ms.max(0).saturating_mul(WRITES_PER_MS))
 }
 

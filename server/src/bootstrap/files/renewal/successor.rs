@@ -8,7 +8,7 @@ use quorate_state::{State, kv};
 use super::Terms;
 use crate::bootstrap::contact::formation::draw_incarnation;
 use crate::bootstrap::files::revisions::first_revision;
-use crate::bootstrap::files::used_zxids::ZXIDS_LEFT_OUT;
+use crate::bootstrap::files::used_zxids::{ZXIDS_LEFT_OUT, reached};
 use crate::bootstrap::files::{begin, continue_state, first_zxid};
 use crate::config::{Member, Role};
 use crate::raft::types::{Membership, PeerNode, Stage};
@@ -46,9 +46,10 @@ impl Successor {
             incarnation: draw_incarnation(terms.clock, terms.randomness)
                 .max(old.incarnation.saturating_add(1)),
         };
-        // What was written since they were copied has used up fewer than the clock gives.
-        let missed = first_zxid(wall_ms).0 - first_zxid(copied_ms.min(wall_ms)).0;
-        let last = Zxid(state.last_zxid().0.saturating_add(missed));
+        let last = Zxid(reached(
+            state.last_zxid().0,
+            wall_ms.saturating_sub(copied_ms),
+        ));
         let zxid = match first_zxid(wall_ms) {
             // Like any new ensemble, so that one that is founded later has higher zxids.
             by_clock if by_clock > last => by_clock,
