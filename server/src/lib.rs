@@ -97,7 +97,7 @@ pub mod internal {
         ignore_process_memory, release_free_pages_with, reserve_bytes,
     };
     pub use crate::system::ownership::{
-        create_directories, create_file, ensure_file, inherit_owner,
+        change_owner, create_directories, create_file, ensure_file, inherit_owner,
     };
     pub use crate::system::rotating_file::RotatingFile;
     pub use crate::system::text::{printable, printable_except};

@@ -4,15 +4,15 @@
 //! authority.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::value_parser;
 use quorate_server::clock::{Clock as _, SystemClock};
-use quorate_server::internal::{create_directories, create_file};
 use quorate_server::storage::file::sync_name;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -71,7 +71,7 @@ fn init(given: &Init) -> Result<(), Failure> {
     }
 
     let is_new = !dir.exists();
-    create_directories(dir, 0o777).map_err(|error| failed(dir, &error))?;
+    fs::create_dir_all(dir).map_err(|error| failed(dir, &error))?;
     let dir = &fs::canonicalize(dir).map_err(|error| failed(dir, &error))?;
     if is_new {
         sync_name(dir).map_err(|error| failed(dir, &error))?;
@@ -187,7 +187,11 @@ pub(super) fn params(name: &str, days: u32) -> CertificateParams {
 /// Only its owner may read it. What is written is whole, or not there.
 fn write_new(file: &Path, text: &str) -> Result<(), Failure> {
     let write = || -> io::Result<()> {
-        let mut opened = create_file(file, 0o600)?;
+        let mut opened = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(file)?;
         let written = opened
             .write_all(text.as_bytes())
             .and_then(|()| opened.sync_all())

@@ -107,6 +107,8 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
         None => {
             let unfinished = places.data.join(UNFINISHED);
             forget(&unfinished)?;
+            create_directories(&unfinished.join(SUBFOLDER), 0o777)
+                .map_err(|error| unmoved(&unfinished, &error))?;
             let exported = export(&state, &unfinished, &|_, _| {});
             let exported = exported.map_err(|error| unusable(&error))?;
             // So that the next start finds out whether ZooKeeper has written. First, as ZooKeeper's files are old

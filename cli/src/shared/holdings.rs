@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt as _;
 
 use quorate_protocol::Zxid;
 use quorate_server::founding::{End, Holdings};
@@ -9,6 +10,7 @@ use quorate_server::storage::Identity;
 
 use super::files::Places;
 use super::lines;
+use super::users::name_of;
 
 pub(crate) fn print(holdings: &Holdings, out: &mut dyn Write) -> io::Result<()> {
     say!(out: "{}: data of server {} of ensemble {:016x}", holdings.data_dir.display(), holdings.server,
@@ -83,6 +85,14 @@ pub(crate) fn print_next(
     {
         let path = places.data.join("myid");
         say!(out: "next: write {} to {}", identity.server, path.display());
+    }
+    // The directories do not always show which user the server runs as.
+    if rustix::process::geteuid().is_root() {
+        for directory in std::collections::BTreeSet::from([&places.data, &places.log]) {
+            if let Ok(lock) = directory.join("lock").metadata() {
+                say!(out: "next: unless the server runs as {}, run `chown -R USER {}`", name_of(lock.uid()), directory.display());
+            }
+        }
     }
     writeln!(
         out,

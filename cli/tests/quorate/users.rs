@@ -98,13 +98,24 @@ mod ci_tier {
         for path in ["archive", "backups"] {
             take_away(path, true);
         }
-        for path in ["data/identity", "log/lock", "data/audit/audit.log"] {
+        host.run(SERVER, "touch data/audit/audit.log.failures", 0);
+        for path in [
+            "data/identity",
+            "log/lock",
+            "data/audit/audit.log",
+            "data/audit/audit.log.failures",
+        ] {
             take_away(path, false);
         }
         host.sudo(&format!(
             "mkdir data/lost+found; touch data/notes; {as_root}"
         ));
         host.run(ZOOKEEPER, &as_root, 2);
+        host.run(
+            SERVER,
+            "rm data/audit/audit.log; mkdir data/audit/audit.log; ./quorate check zoo.cfg",
+            3,
+        );
     }
 
     #[test]
@@ -133,7 +144,7 @@ mod ci_tier {
         }
         // The server has access only through its group.
         host.sudo(&format!(
-            "chown root data log; chmod 770 data log; {restore}"
+            "chown root data log; chmod 1770 data log; {restore}"
         ));
         assert!(host.serves(SERVER));
     }
@@ -178,11 +189,21 @@ mod ci_tier {
         let host = Host::new();
         assert!(host.serves(SERVER));
         host.sudo("./quorate snapshot save zoo.cfg one.tar; chmod 777 backups");
-        for (name, capabilities) in [("none", "-all"), ("chown", "-all,+chown")] {
+        for (name, capabilities) in [
+            ("none", "-all"),
+            ("chown", "-all,+chown"),
+            ("override", "-all,+chown,+dac_override"),
+        ] {
             let quorate =
                 format!("setpriv --bounding-set {capabilities} --inh-caps -all ./quorate");
             host.sudo(&format!(
                 "{quorate} snapshot restore one.tar backups/{name}; {quorate} check backups/{name}"
+            ));
+            host.sudo(&format!(
+                "chown {SERVER} backups/{name}; chmod 777 backups/{name}"
+            ));
+            host.sudo(&format!(
+                "{quorate} export backups/{name}; {quorate} export backups/{name}"
             ));
         }
     }

@@ -14,8 +14,8 @@ use rustix::process::geteuid;
 
 /// The file that a server locks in each of its directories.
 pub(crate) const LOCK: &str = "lock";
-/// Marks a directory that many users share, such as `/tmp`.
-const STICKY: u32 = 0o1000;
+/// Sticky and world-writable: a directory that all users share, such as `/tmp`.
+const SHARED: u32 = 0o1002;
 
 /// Creates a file that must not exist, and opens it to read and write.
 ///
@@ -46,7 +46,7 @@ pub fn create_directories(path: &Path, mode: u32) -> io::Result<()> {
         create_directories(parent, mode)?;
     }
     match create_directory(path, mode) {
-        Err(_) if path.join(".").is_dir() => Ok(()),
+        Err(_) if path.is_dir() || path == Path::new("") => Ok(()),
         created => created,
     }
 }
@@ -65,18 +65,29 @@ pub(crate) fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
 pub fn inherit_owner(file: &File, path: &Path) {
     if geteuid().is_root()
         && let Some(user) = path.parent().and_then(user_of)
-        && fchown(file, Some(user.uid()), Some(user.gid())).is_ok()
-        // Without CAP_DAC_OVERRIDE, root has just lost its access.
-        && access(path, Access::READ_OK | Access::WRITE_OK).is_err()
     {
-        fchown(file, Some(0), None).ok();
+        change_owner(file, path, &user).ok();
     }
+}
+
+/// Gives a new file of root the user and group of `model`.
+///
+/// # Errors
+///
+/// The operating system's, also if root lacks the capabilities to keep working with the file. It is still root's then.
+pub fn change_owner(file: &File, path: &Path, model: &Metadata) -> io::Result<()> {
+    let before = file.metadata()?;
+    fchown(file, Some(model.uid()), Some(model.gid()))?;
+    // These need CAP_FOWNER and CAP_DAC_OVERRIDE.
+    file.set_permissions(before.permissions())
+        .and_then(|()| Ok(access(path, Access::READ_OK | Access::WRITE_OK)?))
+        .inspect_err(|_| drop(fchown(file, Some(before.uid()), Some(before.gid()))))
 }
 
 /// A server can use another user's directory through its group. Its lock file then shows which user it runs as.
 fn user_of(directory: &Path) -> Option<Metadata> {
     let own = fs::metadata(directory.join(".")).ok();
-    let own = own.filter(|it| it.mode() & STICKY == 0)?;
+    let own = own.filter(|it| it.mode() & SHARED != SHARED)?;
     let lock = fs::symlink_metadata(directory.join(LOCK)).ok();
     let lock = lock.filter(Metadata::is_file);
     lock.into_iter().chain([own]).find(|it| it.uid() != 0)

@@ -69,7 +69,7 @@ impl ServerUser {
 }
 
 /// The name of the user that this command acts as.
-pub(super) fn user_name() -> String {
+pub(crate) fn user_name() -> String {
     name_of(geteuid().as_raw())
 }
 

@@ -118,6 +118,8 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
             say!(std: "WARNING: {warning}");
         }
         say!(std: "{}", memory::describe(data_dir));
+        say!(std: "file permissions were checked for user {}; `quorate check {}` checks the data files",
+            super::check::access::user_name(), data_dir.display());
         say!(std: "the flags are valid");
         return Ok(Exit::Graceful);
     }

@@ -1,11 +1,13 @@
 //! Gives exported files to ZooKeeper's user, who need not own the data directory any more.
 
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use quorate_server::internal::change_owner;
 use quorate_zookeeper_files::SUBFOLDER;
+use rustix::fs::{Mode, OFlags, open};
 
 use crate::commands::set_aside::is_aside;
 
@@ -28,8 +30,13 @@ pub(super) fn previous(data: &Path) -> Option<Metadata> {
 /// Gives a new directory and its files the owner and the read access of `previous`, whatever the umask is.
 pub(super) fn hand_over(directory: &Path, previous: &Metadata) -> io::Result<()> {
     let give = |path: &Path, mode| {
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
-        lchown(path, Some(previous.uid()), Some(previous.gid()))
+        let file = File::from(open(
+            path,
+            OFlags::NOFOLLOW | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?);
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
+        change_owner(&file, path, previous)
     };
     for entry in fs::read_dir(directory)? {
         give(&entry?.path(), previous.mode() & 0o044 | 0o600)?;

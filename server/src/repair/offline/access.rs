@@ -12,6 +12,7 @@ use crate::bootstrap::files::ledger;
 use crate::config::Settings;
 use crate::repair::history::archive::folder_of;
 use crate::security::audit::DEFAULT_FILE;
+use crate::security::audit::files::OVERFLOW_SUFFIX;
 use crate::storage::data_dir::LOCK;
 use crate::storage::set_aside::is_stored_file;
 
@@ -32,10 +33,7 @@ pub(crate) fn check(config: &Settings) -> Result<(), AccessError> {
     check_data_access(data, &config.log_dir)?;
     if let Some(audit) = &config.authentication.audit {
         let default = || data.join(PathBuf::from_iter(DEFAULT_FILE));
-        check_or_parent(
-            "quorate.auditLog",
-            &audit.file.clone().unwrap_or_else(default),
-        )?;
+        check_audit_log(audit.file.clone().unwrap_or_else(default))?;
     }
     // A missing one only causes a warning, because its disk may be mounted later.
     if let Some(backups) = &config.backup_dir {
@@ -49,6 +47,16 @@ pub(crate) fn check(config: &Settings) -> Result<(), AccessError> {
         check_if_present("quorate.archiveDir", own.as_ref().unwrap_or(archive))?;
     }
     Ok(())
+}
+
+fn check_audit_log(mut file: PathBuf) -> Result<(), AccessError> {
+    const KEY: &str = "quorate.auditLog";
+    if file.is_dir() {
+        return Err(denied(KEY, &file)(io::ErrorKind::IsADirectory.into()));
+    }
+    check_or_parent(KEY, &file)?;
+    file.as_mut_os_string().push(OVERFLOW_SUFFIX);
+    check_if_present(KEY, &file)
 }
 
 /// Checks the data and log directories, and the server's own files in them.

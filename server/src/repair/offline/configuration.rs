@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -102,6 +102,7 @@ pub(crate) fn examine(file: &Path, overrides: &[Override]) -> (Verdict, Option<S
             "quorate.backupDir: {folder} is not a directory, so scheduled backups would fail: create it"
         ));
     }
+    verdict.warnings.extend(ports.iter().filter_map(privileged));
     verdict.warnings.extend(unscheduled_backups(config));
     if let Some(archive) = &config.archive_dir {
         verdict.warnings.extend(misplaced_archive(config, archive));
@@ -250,6 +251,18 @@ fn clashes(ports: &[Port]) -> impl Iterator<Item = (bool, String)> {
             );
             (one.is_needed && other.is_needed, what)
         })
+    })
+}
+
+/// Only a warning, because a service manager can grant the capability. UDP has the same rule, and leaves the TCP port free.
+fn privileged(port: &Port) -> Option<String> {
+    let error = UdpSocket::bind(port.address).err()?;
+    (error.kind() == io::ErrorKind::PermissionDenied).then(|| {
+        format!(
+            "{}: this user cannot listen on port {}: choose a higher port, or give the server CAP_NET_BIND_SERVICE",
+            port.key,
+            port.address.port()
+        )
     })
 }
 

@@ -12,7 +12,7 @@ use quorate_protocol::Zxid;
 use super::file::LogFile;
 
 /// Appended to the path of the audit log.
-const OVERFLOW_SUFFIX: &str = ".failures";
+pub(crate) const OVERFLOW_SUFFIX: &str = ".failures";
 /// Rotated overflow files that are kept.
 const OVERFLOW_KEPT: u32 = 1;
 

@@ -10,7 +10,7 @@
 
 mod commands;
 mod file;
-mod files;
+pub(crate) mod files;
 mod kv;
 mod record;
 

@@ -78,7 +78,7 @@ fn parse(bytes: &[u8], lists_before: usize) -> Result<CrlFile, String> {
             "the text {quoted:?} belongs to no revocation list, so a list may be missing: download it again, or begin \
              that line with # if it is a comment"
         );
-        // Any other text has always been accepted as a comment, and must not stop a server.
+        // Any other text may be a comment, and must not stop a server.
         if lists.len() < lists_before || is_failed_download(line.trim()) {
             return Err(text);
         }
