@@ -68,3 +68,17 @@ fn a_server_that_may_not_bootstrap_is_not_said_to_start_with_an_empty_tree() {
     run("bootstrap");
     assert!(run("check").contains("would start"));
 }
+
+#[test]
+fn check_rejects_the_data_of_another_server() {
+    let directory = TempDir::new().expect("a directory");
+    let mut server = Lone::new(directory.path());
+    server.start();
+    wait(async { server.client().await.close().await });
+    server.stop();
+    let config = server.config();
+    said(&quorate(&["check", text(&config)]), 0);
+    fs::write(server.data().join("myid"), "2").expect("a file");
+    said(&quorate(&["check", text(&config)]), 3);
+    said(&quorate(&["serve", text(&config)]), 3);
+}

@@ -164,6 +164,10 @@ fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
     };
     write("1");
     zookeeper_goes_on(&data, "2", || write("3"));
+    assert_names(
+        &said(&quorate(&["check", text(&data)]), 3),
+        &["--ignore-zookeeper-data"],
+    );
     let line = Server::refused(&data);
     assert_names(&line, &["version-2", "--ignore-zookeeper-data"]);
     for (flags, before, next) in [

@@ -169,6 +169,12 @@ mod ci_tier {
             );
             assert!(host.serves(SERVER));
         }
+        host.sudo("chmod 700 data/version-2");
+        assert!(!host.serves(SERVER));
+        assert_names(
+            &host.run(SERVER, "./quorate check zoo.cfg", 3),
+            &["version-2"],
+        );
     }
 
     #[test]

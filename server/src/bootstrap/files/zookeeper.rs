@@ -247,6 +247,20 @@ pub(crate) struct WentOn {
     pub(crate) since: Option<Zxid>,
 }
 
+impl WentOn {
+    /// Fails if clients have also written to this server's data since its export.
+    pub(crate) fn refuse_conflict(self, own: &Legacy) -> Result<(), TakeoverError> {
+        match self.since.is_some_and(|since| own.newest_write() > since) {
+            false => Ok(()),
+            true => Err(TakeoverError::BothWentOn {
+                zookeeper: self.last_zxid,
+                own: own.newest_write(),
+                data_dir: own.holdings().data_dir.clone(),
+            }),
+        }
+    }
+}
+
 /// ZooKeeper's data, loaded.
 #[derive(Debug)]
 pub(crate) struct Takeover {
@@ -666,18 +680,48 @@ fn count(znodes: Option<u64>) -> String {
 }
 
 /// What a start would do with ZooKeeper's data, for `quorate check`. `None`: there are none.
-pub(crate) fn preview(data: &Path, log: &Path) -> Result<Option<Restored>, TakeoverError> {
-    let folders = folders(data, log);
+pub(crate) fn preview(
+    own: &offline::Folders,
+    config: Option<&Settings>,
+) -> Result<Option<Restored>, TakeoverError> {
+    let folders = folders(own.data(), own.log());
     if is_old(&folders)? {
         let mark = folders.data.join(MARK);
         return Err(TakeoverError::Stale { mark });
     }
-    preview_newer(data, log)
+    preview_files(&folders, config)
 }
 
-/// Like [`preview`], for data that are known to be newer than this server's.
-pub(crate) fn preview_newer(data: &Path, log: &Path) -> Result<Option<Restored>, TakeoverError> {
-    Ok(load_all(&folders(data, log), false, &|_, _| {})?.filter(has_history))
+/// Like [`preview`], for a server whose own data end with `last`. `None`: those are the latest.
+pub(crate) fn preview_return(
+    own: &offline::Folders,
+    last: Zxid,
+    config: Option<&Settings>,
+) -> Result<Option<Restored>, TakeoverError> {
+    let folders = folders(own.data(), own.log());
+    if gone_on(own.data(), own.log(), last)?.is_none() {
+        return Ok(None);
+    }
+    if let Some(went_on) = ZookeeperData::beside_own(&folders)?.went_on(last)
+        && let Ok(legacy) = Legacy::read(own)
+    {
+        went_on.refuse_conflict(&legacy)?;
+    }
+    preview_files(&folders, config)
+}
+
+fn preview_files(
+    folders: &Folders,
+    config: Option<&Settings>,
+) -> Result<Option<Restored>, TakeoverError> {
+    let is_log_ignored = config.is_some_and(|it| it.ignore_missing_zookeeper_log);
+    match load_all(folders, is_log_ignored, &|_, _| {})? {
+        Some(Restored {
+            epochs_lost: Some(error),
+            ..
+        }) if config.is_some_and(|it| it.members.len() > 1) => Err(error.into()),
+        restored => Ok(restored.filter(has_history)),
+    }
 }
 
 pub(crate) fn folders(data: &Path, log: &Path) -> Folders {

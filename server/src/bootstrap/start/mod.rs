@@ -19,7 +19,7 @@ use crate::bootstrap::contact::exchange::{Exchange, ReportedMembership};
 use crate::bootstrap::contact::formation::{FormationError, Misfit, Plan, TWO_ENSEMBLES};
 use crate::bootstrap::files::first_start::check_folders;
 use crate::bootstrap::files::ledger::{LedgerDir, Stored};
-use crate::bootstrap::files::zookeeper::{self, TakeoverError, WentOn, ZookeeperData};
+use crate::bootstrap::files::zookeeper::{self, WentOn, ZookeeperData};
 use crate::bootstrap::files::{Legacy, is_prepared};
 use crate::bootstrap::founder::{Local, Outcome, Seed};
 use crate::bootstrap::rules::origin::{Kind, Origin};
@@ -249,18 +249,12 @@ impl Start {
         leave_rolled_back(&self.environment, &self.config, real, None)
     }
 
-    fn give_way(&self, WentOn { last_zxid, since }: WentOn) -> Result<(), StartError> {
+    fn give_way(&self, went_on: WentOn) -> Result<(), StartError> {
         let mut dir = open_folders(&self.environment, &self.config)?;
-        if let Some(since) = since {
-            let own = Legacy::of(&dir)?.newest_write();
-            if own > since {
-                return Err(StartError::Takeover(TakeoverError::BothWentOn {
-                    zookeeper: last_zxid,
-                    own,
-                    data_dir: self.config.data_dir.clone(),
-                }));
-            }
+        if went_on.since.is_some() {
+            went_on.refuse_conflict(&Legacy::of(&dir)?)?;
         }
+        let last_zxid = went_on.last_zxid;
         tracing::warn!(
             "ZooKeeper has run on this server's data and written up to zxid {last_zxid}: moving \
              this server's data aside and importing ZooKeeper's"

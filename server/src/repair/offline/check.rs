@@ -19,8 +19,8 @@ use super::disk::TEMPORARY_SUFFIX;
 use super::replay;
 pub use super::sasl_acls::SaslAcls;
 use super::{Folders, ZxidBase};
-use crate::bootstrap::files::etcd;
 use crate::bootstrap::files::zookeeper::{self, Resumed};
+use crate::bootstrap::files::{etcd, is_prepared};
 pub use crate::compat::configured::check_against;
 use crate::config::Settings;
 use crate::raft::log_store::to_entry_id;
@@ -257,7 +257,7 @@ fn check_and_inspect(
         return Ok(report);
     }
     if folders.identity().is_none() {
-        check_nobodys(folders, &mut report, inspect)?;
+        check_nobodys(folders, config, &mut report, inspect)?;
         if report.start == Start::New {
             check_etcds(folders, config, &mut report);
         }
@@ -288,8 +288,17 @@ fn check_and_inspect(
             refuse(&mut report, &error);
         }
     }
-    if !config.is_some_and(|config| config.ignore_zookeeper_data) {
-        check_return(folders, &mut report, inspect);
+    // A backup is a file, and has nothing of ZooKeeper's.
+    if folders.data().is_dir() && !config.is_some_and(|config| config.ignore_zookeeper_data) {
+        check_return(folders, config, &mut report, inspect);
+    }
+    // Only data that a command has prepared can be given to another server.
+    if let Some(config) = config
+        && let Err(error) = folders.dir.check_server(config.server_id.into())
+        && !(config.is_ensemble() && is_prepared(folders).unwrap_or(false))
+    {
+        let why = error.to_string();
+        report.start = Start::Refuses { why };
     }
     Ok(report)
 }
@@ -309,16 +318,17 @@ fn check_etcds(folders: &Folders, config: Option<&Settings>, report: &mut Report
 }
 
 /// ZooKeeper may have gone on from these data.
-fn check_return(folders: &Folders, report: &mut Report, inspect: Inspect<'_>) {
-    let (data, log) = (folders.data(), folders.log());
+fn check_return(
+    folders: &Folders,
+    config: Option<&Settings>,
+    report: &mut Report,
+    inspect: Inspect<'_>,
+) {
     let last = report.state.map_or(Zxid::ZERO, |state| Zxid(state.zxid));
     let newer = match Resumed::find(folders) {
         Ok(Some(Resumed::Abandoned(note))) => return report.notes.push(note),
         Ok(Some(Resumed::Conflict(error))) => Err(error),
-        _ if matches!(zookeeper::gone_on(data, log, last), Ok(Some(_))) => {
-            zookeeper::preview_newer(data, log)
-        }
-        _ => return,
+        _ => zookeeper::preview_return(folders, last, config),
     };
     match newer {
         Ok(None) => {}
@@ -354,6 +364,7 @@ fn takes_over(left: &Restored, report: &mut Report, inspect: Inspect<'_>) {
 /// Checks directories without an identity: a start begins without data, unless there are some.
 fn check_nobodys(
     folders: &Folders,
+    config: Option<&Settings>,
     report: &mut Report,
     inspect: Inspect<'_>,
 ) -> Result<(), StorageError> {
@@ -366,7 +377,10 @@ fn check_nobodys(
         refuse(report, &StorageError::damaged(&path, 0, DATA_GONE));
         return Ok(());
     }
-    match zookeeper::preview(folders.data(), folders.log()) {
+    if config.is_some_and(|config| config.ignore_zookeeper_data) {
+        return Ok(());
+    }
+    match zookeeper::preview(folders, config) {
         Ok(None) => {}
         Ok(Some(left)) => takes_over(&left, report, inspect),
         // Nothing is wrong with this server's own files, of which there are none.

@@ -171,7 +171,7 @@ fn refused_lone_start(config: &Settings) -> Option<FormationError> {
     }
     // Files that are in use or unreadable are reported by the check of the data.
     let folders = Folders::lock(&config.data_dir, &config.log_dir).ok()?;
-    if folders.is_joining().ok()? {
+    if folders.is_joining().ok()? || folders.dir.check_server(config.server_id.into()).is_err() {
         return None;
     }
     let legacy = Legacy::read(&folders).ok()?;
