@@ -37,6 +37,7 @@ def test_scripts(run):
     run(f"{mypy} packaging/embed packaging/python/quorate_server bench/startup/run.py")
     run(f"{mypy} --exclude /test_ --exclude selftest tests/gate")
     run(f"{mypy} --explicit-package-bases tests/support/fixtures.py tests/support/product.py")
+    run(f"{mypy} --explicit-package-bases tests/rehearsals/hosts/conftest.py")
     jars = ["curator-client", "curator-framework", "curator-recipes", "zookeeper", "zookeeper-jute"]
     run(
         # The jars' manifests name other jars that need not exist.

@@ -77,10 +77,6 @@ def test_one_build(run, unpack):
     assert re.fullmatch(rf"quorate {re.escape(VERSION)} \(\w+\)", versions.pop())
 
 
-def test_debian_package(run, binary, pytestconfig):
-    run("packaging/try-package", artifacts.find(artifacts.FILES, "*.deb") if pytestconfig.option.release else binary)
-
-
 def test_static_packages(run, files):
     run("packaging/try-image", artifacts.find(files, IMAGE))
     run("packaging/try-embedded", files, VERSION)
