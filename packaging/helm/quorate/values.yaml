@@ -39,7 +39,7 @@ superDigest:
 extraEnv: []
 
 # Additional volumes for the servers, such as a Secret with a keytab and a JAAS file, in the formats of a pod's
-# `volumes` and a container's `volumeMounts`. A mount at /tmp replaces the chart's emptyDir.
+# `volumes` and a container's `volumeMounts`. Without a mount at /tmp, temporary files go to the data volume.
 extraVolumes: []
 extraVolumeMounts: []
 
@@ -154,16 +154,12 @@ rollout:
   # create a ValidatingAdmissionPolicy, which is cluster-scoped.
   admissionPolicy: false
 
-# The securityContext of the servers' pods and the bootstrap Job's. On OpenShift, set the three IDs to null. If you change
+# Omit runAsUser, runAsGroup and fsGroup, which are 1000 by default, so that a platform such as OpenShift assigns them.
+platformAssignsUser: false
+
+# Fields to add or replace in the securityContext of all pods, such as {runAsUser: 2000, fsGroup: 2000}. If you change
 # runAsUser for existing volumes, change fsGroup too, so that Kubernetes makes their files accessible.
-podSecurityContext:
-  runAsNonRoot: true
-  runAsUser: 1000
-  runAsGroup: 1000
-  fsGroup: 1000
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+podSecurityContext: {}
 
 # Pod anti-affinity that keeps servers on separate nodes: preferred, required or none.
 antiAffinity: preferred

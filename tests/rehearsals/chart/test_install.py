@@ -89,13 +89,13 @@ def test_the_chart_is_an_optional_dependency(release):
     (shutil.copytree if CHART.is_dir() else shutil.copy)(CHART, release.chart / "charts" / CHART.name)
     dependencies = guide("Use the chart as a dependency").block()
     (release.chart / "Chart.yaml").write_text(f"apiVersion: v2\nname: parent\nversion: 1.0.0\n{dependencies}")
-    values = "global: {team: a}\nquorate: {enabled: true, podSecurityContext: {runAsUser: null}}\n"
+    values = "global: {team: a}\nquorate: {enabled: true, platformAssignsUser: true}\n"
     (release.chart / "values.yaml").write_text(values)
-    release.node.assigned_ids = {"runAsUser": 1000650000}
+    release.node.assigned_ids = {"runAsUser": 1000650000, "fsGroup": 1000650000}
 
     release.install("--set quorate.enabled=false")
     assert not release.get("statefulsets", "apis/apps/v1")["items"]
-    enable = "helm upgrade zk packaging/helm/quorate --set quorate.enabled=true --wait --wait-for-jobs"
+    enable = "helm upgrade zk packaging/helm/quorate --reset-values --wait --wait-for-jobs"
     release.run(enable)
     assert {it.security["runAsUser"] for it in release.pods()} == {1000650000}
     release.create("kept")

@@ -317,21 +317,14 @@ scheme: HTTPS
 {{ .Values.image.repository }}:{{ include "quorate.text" (list "image.tag" (default .Chart.AppVersion .Values.image.tag)) }}
 {{- end -}}
 
-{{/*
-podSecurityContext without its null fields. After --reuse-values from chart 0.4.0, the defaults of values.yaml are
-missing. A missing ID does not show that, because the user may have removed it; a missing runAsNonRoot does.
-*/}}
+{{/* The defaults are not in values.yaml, which `--reuse-values` takes from the earlier chart. */}}
 {{- define "quorate.podSecurity" -}}
-{{- $given := .Values.podSecurityContext | default dict -}}
-{{- $context := dict -}}
-{{- if not (hasKey $given "runAsNonRoot") -}}
-{{- $context = dict "runAsNonRoot" true "runAsUser" 1000 "runAsGroup" 1000 "fsGroup" 1000 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- if not .Values.platformAssignsUser -}}
+{{- $context = merge $context (dict "runAsUser" 1000 "runAsGroup" 1000 "fsGroup" 1000) -}}
 {{- end -}}
-{{- range $key, $value := $given -}}
+{{- range $key, $value := .Values.podSecurityContext -}}
 {{- $_ := set $context $key $value -}}
-{{- if kindIs "invalid" $value -}}
-{{- $_ := unset $context $key -}}
-{{- end -}}
 {{- end -}}
 {{- toYaml $context -}}
 {{- end -}}

@@ -6,11 +6,10 @@
 {{- $needsTmp = false -}}
 {{- end -}}
 {{- end -}}
-{{- $annotations := include "quorate.strings" .Values.podAnnotations | fromYaml -}}
-{{- if $needsTmp -}}
-{{- /* Otherwise the emptyDir would keep the Cluster Autoscaler from removing the pod's node. */ -}}
-{{- $key := "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" -}}
-{{- $_ := set $annotations $key (list (get $annotations $key) "quorate-tmp" | compact | join ",") -}}
+{{- range .Values.extraEnv -}}
+{{- if eq (toString .name) "TMPDIR" -}}
+{{- $needsTmp = false -}}
+{{- end -}}
 {{- end -}}
 metadata:
   labels:
@@ -18,8 +17,8 @@ metadata:
     {{- with .Values.podLabels }}
     {{- include "quorate.strings" . | nindent 4 }}
     {{- end }}
-  {{- with $annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
+  {{- with .Values.podAnnotations }}
+  annotations: {{- include "quorate.strings" . | nindent 4 }}
   {{- end }}
 spec:
   automountServiceAccountToken: false
@@ -68,6 +67,11 @@ spec:
             secretKeyRef:
               name: {{ quote .Values.superDigest.secretName }}
               key: {{ quote .Values.superDigest.key }}
+        {{- end }}
+        {{- if $needsTmp }}
+        # For the values of a large undo. An emptyDir at /tmp would make a plain `kubectl drain` fail.
+        - name: TMPDIR
+          value: /data
         {{- end }}
         {{- with .Values.extraEnv }}
         {{- include "quorate.extraEnv" . | nindent 8 }}
@@ -144,10 +148,6 @@ spec:
         - name: backups
           mountPath: /backups
         {{- end }}
-        {{- if $needsTmp }}
-        - name: quorate-tmp
-          mountPath: /tmp
-        {{- end }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -204,11 +204,6 @@ spec:
     - name: backups
       persistentVolumeClaim:
         claimName: {{ quote .Values.backup.existingClaim }}
-    {{- end }}
-    {{- if $needsTmp }}
-    # For the values of a large undo. It is on disk, and has no sizeLimit, because exceeding one evicts the pod.
-    - name: quorate-tmp
-      emptyDir: {}
     {{- end }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
