@@ -70,6 +70,15 @@ fn a_restore_on_a_new_disk_continues_above_later_backups_or_the_given_zxid() {
 
 #[test]
 fn a_server_restored_on_a_new_disk_continues_above_what_its_peer_has_set_aside() {
+    continues_above_its_peer(false);
+}
+
+#[test]
+fn a_server_recovered_from_an_old_copy_continues_above_what_its_peer_has_set_aside() {
+    continues_above_its_peer(true);
+}
+
+fn continues_above_its_peer(recovers: bool) {
     let (old, backup, token) = migrated_again();
     let new = TempDir::new().expect("a directory");
     let line = |id| {
@@ -97,6 +106,9 @@ fn a_server_restored_on_a_new_disk_continues_above_what_its_peer_has_set_aside()
         text(&backup),
         text(&servers[0].config()),
     ]);
+    if recovers {
+        run(&["recover", text(&servers[0].config()), "--yes"]);
+    }
     servers.iter_mut().for_each(Lone::start);
     until("the ensemble serves", || {
         quorate(&["sync", "/", "--server", &servers[0].address()])

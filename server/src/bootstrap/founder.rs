@@ -395,10 +395,8 @@ impl Founder<'_> {
                 state, prepared, ..
             }) => {
                 match prepared {
-                    // This is not the history that the restore has prepared, so it gets an id of its own.
-                    Some((_, continued))
-                        if origin.kind == Kind::Backup && peers_min > state.last_zxid() =>
-                    {
+                    // This is not the history that the command has prepared, so it gets an id of its own.
+                    Some((_, continued)) if peers_min > state.last_zxid() => {
                         self.stored.continued = Continued {
                             since: zxid.0,
                             ..continued
