@@ -110,12 +110,12 @@ pub(crate) fn run(given: &Check) -> Result<Exit, Failure> {
         (None, [dir, flags @ ..]) => (dir.into(), flags),
         (dir, flags) => (dir.clone().unwrap_or_default(), flags),
     };
-    let place = Place {
+    let mut place = Place {
         dir,
         log_dir: given.log_dir.clone(),
     };
     let is_configuration = place.dir.is_file();
-    let user = ServerUser::enter(given.user.as_ref(), &place.dir)?;
+    let user = ServerUser::enter(given.user.as_ref(), &mut place)?;
     if is_configuration {
         return check_configuration(&place, &overrides(serve_flags)?, &user, &given.form);
     }

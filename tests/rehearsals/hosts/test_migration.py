@@ -123,12 +123,12 @@ def test_check_passes_only_once_quorate_can_write_the_directories(ensemble, pack
             host.run(copy)
             edit(host, settings)
             for directory in [DATA, LOG] if host.name == "zk3" else [DATA]:
-                for command in [check, f"sudo quorate check {CONFIG}"]:
+                for command in [check, f"sudo -u quorate quorate check {CONFIG}"]:
                     refused = host.attempt(command)
                     assert refused.returncode != 0, refused
                     assert directory in refused.stdout + refused.stderr
                 host.run(fill(give_access, {DATA: directory}))
-            host.run(f"{check}sudo quorate check {CONFIG}")
+            host.run(f"{check}sudo -u quorate quorate check {CONFIG}")
 
 
 def test_zookeeper_still_restarts_after_the_preparation(ensemble):

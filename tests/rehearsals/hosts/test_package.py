@@ -40,6 +40,14 @@ def test_the_first_start_serves_and_consumes_the_marker(host):
     assert not host.path(MARKER).exists()
 
 
+def test_check_applies_the_variables_and_the_sandbox_of_the_service(host):
+    host.run("sudo install -d -o quorate /home/data /srv/data; sudo mkdir /srv/roots")
+    for directory, code in {"/home/data": 3, "/srv/roots": 3, "/srv/data": 0, "relative": 0}.items():
+        host.run(f"echo QUORATE_DATA_DIR={directory} | sudo tee -a /etc/default/quorate")
+        assert host.attempt(f"sudo quorate check {CONFIG}").returncode == code, directory
+        host.run("sudo sed -i /^QUORATE_DATA_DIR/d /etc/default/quorate")
+
+
 def test_zkserver_sh_runs_a_server_for_the_owner_of_the_data_only(host):
     host.run("sudo systemctl stop quorate")
     refused = host.attempt(f"sudo {SCRIPT} start 2>&1")

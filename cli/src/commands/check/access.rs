@@ -1,13 +1,17 @@
 //! Chooses the user that `quorate check` acts as, and reports the files that this user cannot use.
 
+use std::env;
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use quorate_server::config::FullConfig;
 use quorate_server::internal::{AccessError, check_access};
 use rustix::process::geteuid;
 
 use super::service::Service;
+use crate::shared::files::Place;
 use crate::shared::users::{User, name_of};
 use crate::{Failure, platform};
 
@@ -21,11 +25,21 @@ pub(super) struct ServerUser {
 }
 
 impl ServerUser {
-    /// Becomes that user, so that every later step has the server's permissions.
-    pub(super) fn enter(named: Option<&User>, file: &Path) -> Result<Self, Failure> {
-        let (service, caller) = (Service::of(file), geteuid());
+    /// Becomes that user, so that every later step has the server's permissions. For the service, also takes its variables
+    /// and its working directory.
+    pub(super) fn enter(named: Option<&User>, place: &mut Place) -> Result<Self, Failure> {
+        let (service, caller) = (Service::of(&place.dir), geteuid());
         let of_service = service.as_ref().and_then(Service::user);
         let user = named.or(of_service.as_ref().filter(|_| caller.is_root()));
+        let uid = user.map_or(caller.as_raw(), |it| it.uid);
+        let service = service.filter(|_| of_service.as_ref().map_or(0, |it| it.uid) == uid);
+        if let Some(service) = &service {
+            add_variables(service)?;
+            for path in place.log_dir.iter_mut().chain([&mut place.dir]) {
+                *path = std::path::absolute(&*path).unwrap_or_else(|_| path.clone());
+            }
+            env::set_current_dir(service.working_directory()).ok();
+        }
         if let Some(user) = user.filter(|it| it.uid != caller.as_raw()) {
             platform::become_user(user.uid, &user.groups).map_err(|error| {
                 failure!(Usage: "cannot check as user {} ({error}): run the command as that user, or as root on Linux",
@@ -33,8 +47,6 @@ impl ServerUser {
             })?;
         }
         let is_assumed = user.is_none() && caller.is_root();
-        let is_service = of_service.map_or(0, |it| it.uid) == geteuid().as_raw();
-        let service = service.filter(|_| is_service);
         Ok(Self {
             service,
             is_assumed,
@@ -52,7 +64,12 @@ impl ServerUser {
             .into_iter()
             .chain(optional.flatten());
         let forbidden = written.find_map(|it| self.service.as_ref()?.forbids(it));
-        forbidden.or_else(|| check_access(full).err().map(|it| explain(&it)))
+        let ports = config.tls.client.iter().chain(&config.tls.peers);
+        let mut stores = ports.flat_map(|it| it.trust_store.iter().chain([&it.key_store]));
+        let hidden = stores.find_map(|it| self.service.as_ref()?.hides(&it.path));
+        forbidden
+            .or(hidden)
+            .or_else(|| check_access(full).err().map(|it| explain(&it)))
     }
 
     /// Root can use any file, so its result says nothing about a server that runs as another user.
@@ -66,6 +83,22 @@ impl ServerUser {
             )
         })
     }
+}
+
+/// Restarts this command with the service's variables that the caller has not set, if there are any.
+fn add_variables(service: &Service) -> Result<(), Failure> {
+    let mut missing = service.variables();
+    missing.retain(|name, _| env::var_os(name).is_none());
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let mut command = Command::new(platform::own_executable());
+    let error = command
+        .arg0("quorate")
+        .args(env::args_os().skip(1))
+        .envs(missing)
+        .exec();
+    bail!(Other: "cannot apply the variables of quorate.service ({error}): check /etc/default/quorate")
 }
 
 /// The name of the user that this command acts as.

@@ -1,5 +1,7 @@
-//! The systemd service of the package: its user, and the directories that its sandbox forbids.
+//! The systemd service of the package: its user, its environment, and the paths that its sandbox forbids.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::shared::users::{User, output_of};
@@ -7,6 +9,7 @@ use crate::shared::users::{User, output_of};
 const CONFIGURATION: &str = "/etc/quorate/zoo.cfg";
 /// The package's unit and its account have this name.
 const NAME: &str = "quorate";
+const HOMES: &str = "/home /root";
 
 /// The unit's properties, as `KEY=VALUE` lines.
 pub(super) struct Service(String);
@@ -40,30 +43,109 @@ impl Service {
         Some(user)
     }
 
-    /// Returns the reason why the service cannot write to `directory`, whatever its permissions are.
-    pub(super) fn forbids(&self, directory: &Path) -> Option<String> {
-        let path = resolve(directory)?;
-        let is_within = |parents: &str| {
-            let parents = parents.split([' ', ':']).filter(|it| it.contains('/'));
-            let mut parents =
-                parents.filter_map(|it| resolve(it.trim_start_matches(['-', '+']).as_ref()));
-            parents.any(|it| path.starts_with(it))
-        };
-        let is_allowed = is_within(self.get("ReadWritePaths")) || is_within(self.get("BindPaths"));
-        let remedy = if self.get("ProtectHome") == "yes" && is_within("/home /root") {
-            "ProtectHome=false".to_owned()
-        } else if self.get("ProtectSystem") == "full" && is_within("/usr /boot /etc") && !is_allowed
-        {
-            format!("ReadWritePaths={}", path.display())
-        } else {
-            return None;
-        };
-        Some(format!(
-            "the sandbox of {NAME}.service does not let the server write to {}: choose another directory, or run \
-             `systemctl edit {NAME}` and set {remedy}",
-            path.display()
-        ))
+    /// Returns the directory that relative paths in the configuration refer to.
+    pub(super) fn working_directory(&self) -> &Path {
+        self.get("WorkingDirectory").as_ref()
     }
+
+    /// Returns the unit's variables. Those in its files take precedence, and an unreadable file counts as empty.
+    pub(super) fn variables(&self) -> BTreeMap<String, String> {
+        let mut all = assignments(self.get("Environment"), ' ');
+        for file in self
+            .0
+            .lines()
+            .filter_map(|it| it.strip_prefix("EnvironmentFiles="))
+        {
+            let path = file.rsplit_once(" (").map_or(file, |(path, _)| path);
+            let text = fs::read_to_string(path).unwrap_or_default();
+            let lines = text.lines().map(str::trim);
+            let lines: Vec<_> = lines.filter(|it| !it.starts_with(['#', ';'])).collect();
+            all.extend(assignments(&lines.join("\n"), '\n'));
+        }
+        all
+    }
+
+    /// Returns the reason why the service cannot read `path`, whatever its permissions are.
+    pub(super) fn hides(&self, path: &Path) -> Option<String> {
+        let path = resolve(path)?;
+        (self.get("ProtectHome") == "yes" && is_within(&path, HOMES))
+            .then(|| refusal(&path, "ProtectHome=false"))
+    }
+
+    /// Returns the reason why the service cannot write to `path`, whatever its permissions are.
+    pub(super) fn forbids(&self, path: &Path) -> Option<String> {
+        let path = resolve(path)?;
+        let system = match self.get("ProtectSystem") {
+            "strict" => "/",
+            "full" => "/usr /boot /etc",
+            _ => "",
+        };
+        let homes = match self.get("ProtectHome") {
+            "read-only" | "tmpfs" => HOMES,
+            _ => "",
+        };
+        let is_managed = |key, parent: &str| {
+            let names = self.get(key).split_whitespace();
+            names
+                .filter_map(|it| resolve(&Path::new(parent).join(it)))
+                .any(|it| path.starts_with(it))
+        };
+        let is_protected = [system, homes, self.get("ReadOnlyPaths")]
+            .iter()
+            .any(|it| is_within(&path, it));
+        let is_allowed = [
+            self.get("ReadWritePaths"),
+            self.get("BindPaths"),
+            "/dev /proc",
+        ]
+        .iter()
+        .any(|it| is_within(&path, it))
+            || is_managed("StateDirectory", "/var/lib")
+            || is_managed("LogsDirectory", "/var/log");
+        let remedy = format!("ReadWritePaths={}", path.display());
+        self.hides(&path)
+            .or_else(|| (is_protected && !is_allowed).then(|| refusal(&path, &remedy)))
+    }
+}
+
+fn refusal(path: &Path, remedy: &str) -> String {
+    format!(
+        "the sandbox of {NAME}.service does not let the server use {}: choose another path, or run \
+         `systemctl edit {NAME}` and set {remedy}",
+        path.display()
+    )
+}
+
+/// `parents` is a list of paths in a unit's syntax.
+fn is_within(path: &Path, parents: &str) -> bool {
+    let parents = parents
+        .split([' ', ':'])
+        .map(|it| it.trim_start_matches(['-', '+']));
+    parents
+        .filter_map(|it| resolve(it.as_ref()))
+        .any(|it| path.starts_with(it))
+}
+
+/// Parses `NAME=VALUE` items with quotes, escapes and continued lines. Like systemd, it skips other items.
+fn assignments(text: &str, separator: char) -> BTreeMap<String, String> {
+    let (mut all, mut item, mut quote) = (BTreeMap::new(), String::new(), None);
+    let mut characters = text.chars().chain([separator]);
+    while let Some(next) = characters.next() {
+        match (next, quote) {
+            ('\\', None | Some('"')) => item.extend(characters.next().filter(|it| *it != '\n')),
+            ('"' | '\'', None) => quote = Some(next),
+            _ if quote == Some(next) => quote = None,
+            (_, None) if next == separator => {
+                if let Some((name, value)) = std::mem::take(&mut item).split_once('=')
+                    && name.split_whitespace().count() == 1
+                {
+                    all.insert(name.trim().to_owned(), value.trim().to_owned());
+                }
+            }
+            _ => item.push(next),
+        }
+    }
+    all
 }
 
 /// Follows the links in the existing part of an absolute path.
@@ -77,6 +159,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn variables_come_from_the_unit_and_then_from_its_files() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let text = "# It's a comment\r\nB = \"-Dx=1 \\\n-Dy=2\"\r\nexport D=4\n=5\n\nC='a b'";
+        fs::write(&file, text).expect("it is written");
+        let path = file.path().display();
+        let unit =
+            format!("Environment=\"A=1 2\" B=0\nEnvironmentFiles={path} (ignore_errors=yes)");
+        let expected = [("A", "1 2"), ("B", "-Dx=1 -Dy=2"), ("C", "a b")];
+        let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(Service(unit).variables(), BTreeMap::from(expected));
+    }
+
+    #[test]
     fn the_sandbox_forbids_only_what_the_unit_protects() {
         let forbids =
             |unit: &str, path: &str| Service(unit.into()).forbids(path.as_ref()).is_some();
@@ -87,6 +182,9 @@ mod tests {
             assert!(!forbids(edited, path), "{path}");
             assert!(!forbids("User=quorate", path), "{path}");
         }
+        let strict = "ProtectSystem=strict\nStateDirectory=quorate";
+        assert!(forbids(strict, "/var/lib/zookeeper"));
+        assert!(!forbids(strict, "/var/lib/quorate/data"));
         for path in ["/var/lib/zookeeper", "/homestead", "/etcd", "data"] {
             assert!(!forbids(packaged, path), "{path}");
         }
