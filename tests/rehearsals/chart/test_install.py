@@ -101,8 +101,11 @@ def test_the_chart_is_an_optional_dependency(release):
     release.create("kept")
     release.run(enable)
     assert not release.get("jobs", "apis/batch/v1")["items"], "a later upgrade can bootstrap"
+    for setting, is_new in [("fullnameOverride=renamed", False), ("nameOverride=separate", True)]:
+        assert ("kind: Job" in release.upgrade(f"--set quorate.{setting} --dry-run=server")) == is_new, setting
 
     release.upgrade("--set quorate.enabled=false")
     until("the pods are gone", lambda: not release.manifests())
     release.run(enable)
+    assert not release.get("jobs", "apis/batch/v1")["items"], "emptied disks would get a new ensemble"
     release.expect("kept")

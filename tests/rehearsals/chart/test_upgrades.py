@@ -65,6 +65,29 @@ def test_each_running_pod_gets_a_backup_claim(release):
         release.settle()
 
 
+def test_adding_backup_claims_deletes_no_pod_while_another_is_missing(release):
+    def expect_no_deletion():
+        before = release.uids()
+        release.run(replace_pods.replace("10m", "10s"))
+        assert release.uids() == before
+
+    orphan, upgrade, replace_pods, _ = commands("A claim for each pod")
+    release.install()
+    with uninterrupted(release.node):
+        release.run(orphan)
+        # As after a failed upgrade, nothing would recreate a pod.
+        expect_no_deletion()
+        release.run(upgrade)
+        release.run("kubectl delete pod zk-quorate-1")
+        expect_no_deletion()
+        release.run(orphan)
+        release.upgrade("--set backup.enabled=false")
+        release.run("kubectl wait --for=create pod zk-quorate-1 --timeout=2m")
+        release.run("kubectl wait --for=condition=Ready pod zk-quorate-1 --timeout=2m")
+        release.follow("A claim for each pod")
+        assert all("backups" in it.volumes for it in release.pods())
+
+
 @pytest.mark.parametrize("flags", ["--reuse-values", "--values=values.yaml"])
 def test_a_release_of_chart_0_4_0_keeps_its_data_and_settings(release, flags):
     assert "QUORATE_RELEASED" in USER_ENVIRONMENT, "set QUORATE_RELEASED to the binary of 0.4.0"

@@ -200,12 +200,21 @@ Takes a list of the target, a prefix for the keys, and the source.
 {{- if or .Values.tls.clients .Values.tls.servers .Values.tls.serversMayBePlain .Values.tls.admin .Values.tls.metrics -}}true{{- end -}}
 {{- end -}}
 
-{{/* Whether this revision has the bootstrap Job. An upgrade that enables an optional dependency counts as its install. */}}
+{{/*
+Whether this revision has the bootstrap Job. An upgrade that first enables an optional dependency counts as its install.
+A retained claim shows that there was an ensemble, even if it had another fullnameOverride or its disks are now empty.
+*/}}
 {{- define "quorate.bootstraps" -}}
 {{- $servers := printf "%s-servers" (include "quorate.fullname" .) -}}
 {{- $isNew := .Release.IsInstall -}}
-{{- if and .Release.IsUpgrade .Values.enabled -}}
-{{- $isNew = empty (lookup "v1" "ConfigMap" .Release.Namespace $servers) -}}
+{{- if and .Release.IsUpgrade .Values.enabled (.Values.bootstrap).enabled (not (lookup "v1" "ConfigMap" .Release.Namespace $servers)) -}}
+{{- $isNew = true -}}
+{{- $selector := include "quorate.selector" . | fromYaml -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+{{- if deepEqual $selector (pick (default dict .metadata.labels) "app.kubernetes.io/name" "app.kubernetes.io/instance") -}}
+{{- $isNew = false -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- if and $isNew (.Values.bootstrap).enabled -}}true{{- end -}}
 {{- end -}}
