@@ -101,7 +101,7 @@ def test_a_release_of_chart_0_4_0_keeps_its_data_and_settings(release, flags):
         "metrics": {"serviceMonitor": {"enabled": True}},
     }
     if flags != "--reuse-values":
-        # An operator's own /tmp must stay in use.
+        # An operator's own /tmp must not collide with the chart's.
         values["extraVolumes"] = [{"name": "tmp", "emptyDir": {}}]
         values["extraVolumeMounts"] = [{"name": "tmp", "mountPath": "/tmp"}]
     (release.directory / "values.yaml").write_text(yaml.safe_dump(values))
@@ -119,11 +119,10 @@ def test_a_release_of_chart_0_4_0_keeps_its_data_and_settings(release, flags):
         release.settle()
     release.expect("kept")
     assert monitoring() == monitoring_before
-    added = [] if "extraVolumes" in values else [{"name": "TMPDIR", "value": "/data"}]
     for old, new in zip(before, release.pods(), strict=True):
         assert not new.main["image"].endswith(":0.4.0")
-        assert (new.security, new.main["env"]) == (old.security, old.main["env"] + added)
-        assert new.main["volumeMounts"] == old.main["volumeMounts"]
+        assert (new.security, new.main["env"]) == (old.security, old.main["env"])
+        assert [it["mountPath"] for it in new.main["volumeMounts"]].count("/tmp") == 1
     release.follow("Enable alerts")
 
 

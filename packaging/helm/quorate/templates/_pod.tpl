@@ -11,14 +11,20 @@
 {{- $needsTmp = false -}}
 {{- end -}}
 {{- end -}}
+{{- $annotations := include "quorate.strings" .Values.podAnnotations | fromYaml -}}
+{{- if $needsTmp -}}
+{{- /* Otherwise the emptyDir would keep the Cluster Autoscaler from removing the pod's node. */ -}}
+{{- $key := "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" -}}
+{{- $_ := set $annotations $key (list (get $annotations $key) "quorate-tmp" | compact | join ",") -}}
+{{- end -}}
 metadata:
   labels:
     {{- include "quorate.selector" . | nindent 4 }}
     {{- with .Values.podLabels }}
     {{- include "quorate.strings" . | nindent 4 }}
     {{- end }}
-  {{- with .Values.podAnnotations }}
-  annotations: {{- include "quorate.strings" . | nindent 4 }}
+  {{- with $annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
   automountServiceAccountToken: false
@@ -67,11 +73,6 @@ spec:
             secretKeyRef:
               name: {{ quote .Values.superDigest.secretName }}
               key: {{ quote .Values.superDigest.key }}
-        {{- end }}
-        {{- if $needsTmp }}
-        # For the values of a large undo. An emptyDir at /tmp would make a plain `kubectl drain` fail.
-        - name: TMPDIR
-          value: /data
         {{- end }}
         {{- with .Values.extraEnv }}
         {{- include "quorate.extraEnv" . | nindent 8 }}
@@ -148,6 +149,10 @@ spec:
         - name: backups
           mountPath: /backups
         {{- end }}
+        {{- if $needsTmp }}
+        - name: quorate-tmp
+          mountPath: /tmp
+        {{- end }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -204,6 +209,12 @@ spec:
     - name: backups
       persistentVolumeClaim:
         claimName: {{ quote .Values.backup.existingClaim }}
+    {{- end }}
+    {{- if $needsTmp }}
+    # For the values of a large undo, which on the data volume could displace the history that the undo needs.
+    # It has no sizeLimit, because exceeding one evicts the pod.
+    - name: quorate-tmp
+      emptyDir: {}
     {{- end }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
