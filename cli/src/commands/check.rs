@@ -200,6 +200,8 @@ fn check_configuration(
             .extend(user.warning(&full.config.data_dir));
         if let Some(error) = user.error(full) {
             (configuration.error, exit) = (Some(error), Exit::DataDirectory);
+        } else {
+            configuration.warnings.extend(user.hidden_paths(&place.dir));
         }
     }
     let full = full.filter(|_| configuration.error.is_none());

@@ -46,6 +46,9 @@ def test_check_applies_the_variables_and_the_sandbox_of_the_service(host):
         host.run(f"echo QUORATE_DATA_DIR={directory} | sudo tee -a /etc/default/quorate")
         assert host.attempt(f"sudo quorate check {CONFIG}").returncode == code, directory
         host.run("sudo sed -i /^QUORATE_DATA_DIR/d /etc/default/quorate")
+    edit(host, "ssl.trustStore.location=/home/ca.pem")
+    assert "ProtectHome" in host.run(f"sudo quorate check {CONFIG}")
+    host.run(f"sudo sed -i /home.ca.pem/d {CONFIG}")
 
 
 def test_zkserver_sh_runs_a_server_for_the_owner_of_the_data_only(host):

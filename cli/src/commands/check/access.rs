@@ -72,6 +72,19 @@ impl ServerUser {
             .or_else(|| check_access(full).err().map(|it| explain(&it)))
     }
 
+    /// Describes the hidden paths that the configuration `file` links to or names. A key without effect may name one too.
+    pub(super) fn hidden_paths(&self, file: &Path) -> Vec<String> {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        let lines = text
+            .lines()
+            .filter(|it| !it.trim_start().starts_with(['#', '!']));
+        let values = lines.filter_map(|it| Some(Path::new(it.split_once('=')?.1.trim())));
+        values
+            .chain([file])
+            .filter_map(|it| self.service.as_ref()?.hides(it))
+            .collect()
+    }
+
     /// Root can use any file, so its result says nothing about a server that runs as another user.
     pub(super) fn warning(&self, data_dir: &Path) -> Option<String> {
         let owner = data_dir.metadata().ok()?.uid();

@@ -57,7 +57,8 @@ impl Service {
             .filter_map(|it| it.strip_prefix("EnvironmentFiles="))
         {
             let path = file.rsplit_once(" (").map_or(file, |(path, _)| path);
-            let text = fs::read_to_string(path).unwrap_or_default();
+            let bytes = fs::read(path).unwrap_or_default();
+            let text = String::from_utf8_lossy(&bytes);
             let lines = text.lines().map(str::trim);
             let lines: Vec<_> = lines.filter(|it| !it.starts_with(['#', ';'])).collect();
             all.extend(assignments(&lines.join("\n"), '\n'));
@@ -133,7 +134,14 @@ fn assignments(text: &str, separator: char) -> BTreeMap<String, String> {
     while let Some(next) = characters.next() {
         match (next, quote) {
             ('\\', None | Some('"')) => item.extend(characters.next().filter(|it| *it != '\n')),
-            ('"' | '\'', None) => quote = Some(next),
+            // Within an unquoted value, a quote is an ordinary character.
+            ('"' | '\'', None)
+                if item
+                    .split_once('=')
+                    .is_none_or(|(_, value)| value.trim().is_empty()) =>
+            {
+                quote = Some(next)
+            }
             _ if quote == Some(next) => quote = None,
             (_, None) if next == separator => {
                 if let Some((name, value)) = std::mem::take(&mut item).split_once('=')
@@ -161,7 +169,8 @@ mod tests {
     #[test]
     fn variables_come_from_the_unit_and_then_from_its_files() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let text = "# It's a comment\r\nB = \"-Dx=1 \\\n-Dy=2\"\r\nexport D=4\n=5\n\nC='a b'";
+        let text =
+            b"# It's Latin-1: \xe9\r\nB = \"-Dx=1 \\\n-Dy=2\"\r\nexport D=don't\n=5\n\nC='a b'";
         fs::write(&file, text).expect("it is written");
         let path = file.path().display();
         let unit =
