@@ -140,7 +140,7 @@ fn assignments(text: &str, separator: char) -> BTreeMap<String, String> {
                     .split_once('=')
                     .is_none_or(|(_, value)| value.trim().is_empty()) =>
             {
-                quote = Some(next)
+                quote = Some(next);
             }
             _ if quote == Some(next) => quote = None,
             (_, None) if next == separator => {
