@@ -11,6 +11,7 @@ use quorate_ports::reserve_port;
 use tempfile::TempDir;
 
 use crate::environment::isolated;
+use crate::lone::Lone;
 use crate::run::{assert_names, quorate, quorate_with, said, text, until};
 use crate::serve::Server;
 
@@ -151,6 +152,44 @@ fn what_zookeeper_has_written_after_an_export_is_never_passed_over_and_its_files
         assert_eq!(replace(&mut server, next).as_deref(), Some(before));
         end(server);
     }
+}
+
+/// ZooKeeper has not run on server 3, which has already set its outdated data aside when its peers begin to bootstrap.
+#[test]
+fn a_server_that_missed_the_rollback_does_not_block_the_second_migration() {
+    let directories = [(); 3].map(|()| TempDir::new().expect("a temporary directory"));
+    let [first, second, third] = directories.each_ref().map(|it| it.path().join("data"));
+    let mut server = Server::start(&first, &[]);
+    replace(&mut server, "1");
+    end(server);
+    zookeeper_goes_on(&first, "2", || copy_folder(&first, &third));
+    copy_folder(&first, &second);
+    let lines = [1, 2, 3].map(|id| {
+        format!(
+            "server.{id}=127.0.0.1:{}:{}\n",
+            reserve_port(),
+            reserve_port()
+        )
+    });
+    let settings = lines.concat() + "initLimit=10\nsyncLimit=5\n";
+    let start = |id: usize| {
+        let host = Lone::of(PathBuf::new(), directories[id - 1].path(), &settings);
+        lose_own_files(&host.data());
+        fs::write(host.data().join("myid"), id.to_string()).expect("a file");
+        (
+            Server::run(&["serve", text(&host.config())], &[]),
+            host.address(),
+        )
+    };
+    let (mut late, address) = start(3);
+    late.says("waiting for the ensemble");
+    let _peers = [start(1), start(2)];
+    until("server 3 has ZooKeeper's write", || {
+        quorate(&["get", "/a", "--server", &address])
+            .stdout
+            .trim_ascii()
+            == b"2"
+    });
 }
 
 #[test]

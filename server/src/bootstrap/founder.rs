@@ -21,6 +21,7 @@ use crate::bootstrap::rules::ballot::{
     Ballot, Observation, Obstacle, Peer, Record, Step, Undecided, next_step, turns_for_busy_peer,
 };
 use crate::bootstrap::rules::origin::{Contents, Kind, Origin, Source};
+use crate::bootstrap::rules::startup::{Successor, is_superseded};
 use crate::membership::peer_admission::PeerAdmission;
 use crate::membership::rules::voting::{self, Entry};
 use crate::membership::server_lines::ServerLines;
@@ -56,6 +57,8 @@ pub(crate) struct Local {
     pub(crate) provisional: Option<u64>,
     /// Why the directory must not found an ensemble: it has migrated its source before, or has begun to join one.
     pub(crate) spent: Option<String>,
+    /// If the spent source is ZooKeeper's: its data from this zxid on have continued from this server's former ensemble.
+    pub(crate) rolled_back_from: Option<Zxid>,
 }
 
 /// The settings of a founding.
@@ -141,6 +144,7 @@ pub(crate) async fn found(
         dir,
         stored,
         snapshot,
+        is_rolled_back: false,
         checked: BTreeMap::new(),
         log: WaitLog::new(),
     };
@@ -159,6 +163,8 @@ struct Founder<'a> {
     stored: Stored,
     /// That of the accepted record.
     snapshot: Option<SnapshotFile>,
+    /// This server's former ensemble has ended with a rollback to ZooKeeper, so it is no reason to hold a new one back.
+    is_rolled_back: bool,
     /// Whether the contents that peers have committed are in the history of `seed`.
     checked: BTreeMap<Contents, bool>,
     log: WaitLog,
@@ -179,6 +185,7 @@ impl Founder<'_> {
             let own = self.publish(refusal.is_none());
             let callers = || self.terms.admission.callers(QUIET_PERIOD);
             let round = survey.poll(&applicant, &own, callers).await?;
+            self.is_rolled_back |= self.shows_rollback(&round);
             let step = next_step(&Observation {
                 server: applicant.server,
                 voters: &voters,
@@ -283,7 +290,8 @@ impl Founder<'_> {
             ledger: self.stored.ledger.clone(),
             source: self.source,
             has_permit,
-            is_former_member: self.local.spent.is_some() || self.stored.former_members.is_some(),
+            is_former_member: self.local.spent.is_some() && !self.is_rolled_back
+                || self.stored.former_members.is_some(),
             provisional: self.local.provisional,
             joining: self.local.joining,
         };
@@ -294,6 +302,19 @@ impl Founder<'_> {
         let exchange = admission.exchange();
         exchange.publish_undecided(&own, self.stored.continued, self.snapshot.clone());
         own
+    }
+
+    fn shows_rollback(&self, round: &Round) -> bool {
+        let successors = round.responses.iter().filter_map(|(&server, response)| {
+            let origin = response.undecided()?.source?.origin;
+            let is_later = Zxid(origin.last.1.cast_signed()) >= self.local.rolled_back_from?;
+            let settled_with = &[];
+            (origin.kind == Kind::ZooKeeper && is_later).then_some(Successor {
+                server,
+                settled_with,
+            })
+        });
+        is_superseded(&self.voters(), &successors.collect::<Vec<_>>())
     }
 
     /// Returns a peer whose committed keys differ from those that this server's source had at the same revision.

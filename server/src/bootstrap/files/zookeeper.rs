@@ -422,6 +422,14 @@ impl ZookeeperData {
         }
     }
 
+    /// For stale data, returns the first zxid that ZooKeeper can have written after a rollback.
+    pub(crate) fn stale_until(&self) -> Option<Zxid> {
+        match self {
+            Self::Stale { mark } => marked_zxid(mark.parent()?),
+            _ => None,
+        }
+    }
+
     /// Returns `None` if this server's own data, which end with `last`, are the latest.
     pub(crate) fn went_on(&self, last: Zxid) -> Option<WentOn> {
         let Self::Later { newest, mark } = *self else {

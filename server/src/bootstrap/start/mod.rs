@@ -346,6 +346,7 @@ impl Opened {
             Some(data) => data.take_local(dir, config)?,
             None => Local {
                 spent: zookeeper.check_founding().err().map(|it| it.to_string()),
+                rolled_back_from: zookeeper.stale_until(),
                 seed: zookeeper.take_source().map(|(source, state)| Seed {
                     source,
                     state,
