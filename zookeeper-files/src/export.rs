@@ -104,7 +104,7 @@ pub fn export(
         for name in [CURRENT, ACCEPTED] {
             let file = folder.join(name);
             let write = || {
-                let mut out = File::create(&file)?;
+                let mut out = File::create_new(&file)?;
                 write!(out, "{}", epoch_of(last_zxid))?;
                 out.sync_all()
             };
