@@ -83,7 +83,7 @@ pub mod metrics {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
-    pub use crate::compat::configured::check_access;
+    pub use crate::compat::configured::{check_access, required_tls_files};
     #[cfg(feature = "fuzzing")]
     pub use crate::config::lookup::disable_name_lookups;
     pub use crate::locks::keys::{KeyLock, NODE_ELECTIONS, PYTHON_LOCKS, key_lock, queue_of};

@@ -198,7 +198,7 @@ fn check_configuration(
         configuration
             .warnings
             .extend(user.warning(&full.config.data_dir));
-        if let Some(error) = user.error(full) {
+        if let Some(error) = user.error(&place.dir, full) {
             (configuration.error, exit) = (Some(error), Exit::DataDirectory);
         } else {
             configuration.warnings.extend(user.hidden_paths(&place.dir));

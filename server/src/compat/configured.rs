@@ -14,7 +14,7 @@ use crate::bootstrap::contact::discovery;
 use crate::bootstrap::files::{BootstrapError, first_start};
 use crate::clients::socket::{self, ClientSockets};
 use crate::clients::startup_port::StartupPort;
-use crate::config::{Member, Override};
+use crate::config::{Member, Override, TlsPortSettings};
 use crate::membership::MemberRules;
 use crate::repair::offline::Folders;
 use crate::repair::offline::access::{self, AccessError};
@@ -143,6 +143,16 @@ pub fn check_against(
 /// The first path that cannot be used.
 pub fn check_access(config: &FullConfig) -> Result<(), AccessError> {
     access::check(&config.to_settings())
+}
+
+/// Returns the TLS files without which a server does not start.
+pub fn required_tls_files(config: &FullConfig) -> Vec<PathBuf> {
+    let config = config.to_settings();
+    let admin = config.admin.tls.iter().filter(|_| config.admin.is_tls_only);
+    let metrics = config.metrics_https.iter().map(|it| &it.tls);
+    let ports = config.tls.client.iter().chain(&config.tls.peers);
+    let ports = ports.chain(admin).chain(metrics);
+    ports.flat_map(TlsPortSettings::files).cloned().collect()
 }
 
 /// Runs [`check`](configuration::check) with the flags and variables of a server. Also returns the configuration, if it

@@ -218,6 +218,18 @@ fn check_restrictions(set: &RawSettings, port: TlsPort) -> Result<(), ConfigErro
 }
 
 impl TlsPortSettings {
+    /// Returns every file that the port reads.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let optional = [
+            &self.trust_store,
+            &self.outgoing_key_store,
+            &self.outgoing_trust_store,
+        ];
+        let stores = optional.into_iter().flatten().chain([&self.key_store]);
+        let files = stores.flat_map(|it| it.password_path.iter().chain([&it.path]));
+        files.chain(&self.crl_file)
+    }
+
     /// Returns `None` if this kind of port does not use TLS.
     fn new(set: &RawSettings, port: TlsPort) -> Result<Option<Self>, ConfigError> {
         check_restrictions(set, port)?;

@@ -51,6 +51,20 @@ def test_check_applies_the_variables_and_the_sandbox_of_the_service(host):
     host.run(f"sudo sed -i /home.ca.pem/d {CONFIG}")
 
 
+def test_check_fails_for_each_file_that_the_sandbox_hides(host):
+    check, certs = f"sudo quorate check {CONFIG}", "/etc/quorate/certs"
+    host.run(f"sudo cp -a {CONFIG} /home; sudo ln -sf /home/zoo.cfg {CONFIG}")
+    assert "ProtectHome" in host.run(f"{check} 2>&1", code=3)
+    host.run(f"sudo cp -a --remove-destination /home/zoo.cfg {CONFIG}")
+    host.run(f"sudo quorate certs init --dir {certs} localhost; sudo chown -R quorate {certs}")
+    edit(host, f"secureClientPort=2281\nssl.clientAuth=none\nssl.keyStore.location={certs}/localhost.pem")
+    host.run(check)
+    host.run("echo unused | sudo tee /home/password")
+    edit(host, "ssl.keyStore.passwordPath=/home/password")
+    assert "ProtectHome" in host.run(f"{check} 2>&1", code=3)
+    host.run(f"sudo cp -a /home/zoo.cfg {CONFIG}")
+
+
 def test_zkserver_sh_runs_a_server_for_the_owner_of_the_data_only(host):
     host.run("sudo systemctl stop quorate")
     refused = host.attempt(f"sudo {SCRIPT} start 2>&1")

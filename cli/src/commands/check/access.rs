@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_server::config::FullConfig;
-use quorate_server::internal::{AccessError, check_access};
+use quorate_server::internal::{AccessError, check_access, required_tls_files};
 use rustix::process::geteuid;
 
 use super::service::Service;
@@ -54,8 +54,8 @@ impl ServerUser {
         })
     }
 
-    /// Returns the first reason why the server could not use its directories.
-    pub(super) fn error(&self, full: &FullConfig) -> Option<String> {
+    /// Returns the first reason why the server could not use its configuration `file`, its TLS files or its directories.
+    pub(super) fn error(&self, file: &Path, full: &FullConfig) -> Option<String> {
         let config = &full.config;
         let audit = config.authentication.audit.as_ref();
         let optional = [&config.backup_dir, &full.extra.archive_dir];
@@ -64,15 +64,14 @@ impl ServerUser {
             .into_iter()
             .chain(optional.flatten());
         let forbidden = written.find_map(|it| self.service.as_ref()?.forbids(it));
-        let ports = config.tls.client.iter().chain(&config.tls.peers);
-        let mut stores = ports.flat_map(|it| it.trust_store.iter().chain([&it.key_store]));
-        let hidden = stores.find_map(|it| self.service.as_ref()?.hides(&it.path));
+        let mut read = required_tls_files(full).into_iter().chain([file.into()]);
+        let hidden = read.find_map(|it| self.service.as_ref()?.hides(&it));
         forbidden
             .or(hidden)
             .or_else(|| check_access(full).err().map(|it| explain(&it)))
     }
 
-    /// Describes the hidden paths that the configuration `file` links to or names. A key without effect may name one too.
+    /// Describes the hidden paths that the configuration `file` names. A key without effect may name one too.
     pub(super) fn hidden_paths(&self, file: &Path) -> Vec<String> {
         let text = std::fs::read_to_string(file).unwrap_or_default();
         let lines = text
@@ -80,7 +79,6 @@ impl ServerUser {
             .filter(|it| !it.trim_start().starts_with(['#', '!']));
         let values = lines.filter_map(|it| Some(Path::new(it.split_once('=')?.1.trim())));
         values
-            .chain([file])
             .filter_map(|it| self.service.as_ref()?.hides(it))
             .collect()
     }
