@@ -21,7 +21,7 @@ use crate::bootstrap::rules::ballot::{
     Ballot, Observation, Obstacle, Peer, Record, Step, Undecided, next_step, turns_for_busy_peer,
 };
 use crate::bootstrap::rules::origin::{Contents, Kind, Origin, Source};
-use crate::bootstrap::rules::startup::{Successor, is_superseded};
+use crate::bootstrap::rules::startup::is_rolled_back;
 use crate::membership::peer_admission::PeerAdmission;
 use crate::membership::rules::voting::{self, Entry};
 use crate::membership::server_lines::ServerLines;
@@ -305,16 +305,10 @@ impl Founder<'_> {
     }
 
     fn shows_rollback(&self, round: &Round) -> bool {
-        let successors = round.responses.iter().filter_map(|(&server, response)| {
-            let origin = response.undecided()?.source?.origin;
-            let is_later = Zxid(origin.last.1.cast_signed()) >= self.local.rolled_back_from?;
-            let settled_with = &[];
-            (origin.kind == Kind::ZooKeeper && is_later).then_some(Successor {
-                server,
-                settled_with,
-            })
-        });
-        is_superseded(&self.voters(), &successors.collect::<Vec<_>>())
+        let sources = round.responses.iter();
+        let sources = sources.filter_map(|(&id, it)| Some((id, it.undecided()?.source?.origin)));
+        let first = self.local.rolled_back_from;
+        first.is_some_and(|it| is_rolled_back(&self.voters(), it.0.cast_unsigned(), sources))
     }
 
     /// Returns a peer whose committed keys differ from those that this server's source had at the same revision.

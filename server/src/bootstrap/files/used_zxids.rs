@@ -22,8 +22,8 @@ use crate::storage::snapshots::age;
 pub(super) const ZXIDS_LEFT_OUT: i64 = 1 << 28;
 /// More than an ensemble writes on average, and less than the clock gives, which therefore catches up.
 const WRITES_PER_MS: i64 = 1024;
-/// Session IDs have no room for higher zxids, so a file with one is damaged.
-const ZXID_MAX: i64 = 1 << 55;
+/// Session IDs have room for 2^55, and later zxids must fit too. A file with a higher one is damaged.
+const ZXID_MAX: i64 = 1 << 54;
 
 /// Returns the lowest first zxid for a history that begins at `wall_ms` in these directories.
 pub(crate) fn first_unused(data: &Path, log: &Path, wall_ms: i64) -> Zxid {

@@ -424,10 +424,12 @@ impl ZookeeperData {
 
     /// For stale data, returns the first zxid that ZooKeeper can have written after a rollback.
     pub(crate) fn stale_until(&self) -> Option<Zxid> {
-        match self {
-            Self::Stale { mark } => marked_zxid(mark.parent()?),
-            _ => None,
-        }
+        let Self::Stale { mark } = self else {
+            return None;
+        };
+        let mark = read_mark(mark.parent()?).ok()??;
+        // The mark of ignored data is just above a file's name, which ZooKeeper's old data on a peer can exceed.
+        (mark.taken_upto.is_some() || mark.is_given_back).then_some(mark.first_new)
     }
 
     /// Returns `None` if this server's own data, which end with `last`, are the latest.
@@ -786,6 +788,22 @@ mod tests {
         assert!(matches!(found(), ZookeeperData::None));
         note_given_back(dir.path(), Zxid(0x107)).unwrap();
         assert!(matches!(found(), ZookeeperData::GivenBack));
+    }
+
+    #[test]
+    fn only_the_mark_of_a_migration_or_an_export_dates_a_rollback() {
+        let dir = tempfile::tempdir().unwrap();
+        let mark = dir.path().join(MARK);
+        let stale = ZookeeperData::Stale { mark };
+        fs::create_dir(dir.path().join("version-2")).unwrap();
+        fs::write(dir.path().join("version-2/snapshot.7"), "data").unwrap();
+        ignore(dir.path(), dir.path()).unwrap();
+        assert_eq!(marked_zxid(dir.path()), Some(Zxid(8)));
+        assert_eq!(stale.stale_until(), None);
+        note_taken_over(dir.path(), Zxid(7), Zxid(0x100)).unwrap();
+        assert_eq!(stale.stale_until(), Some(Zxid(0x100)));
+        note_given_back(dir.path(), Zxid(0x107)).unwrap();
+        assert_eq!(stale.stale_until(), Some(Zxid(0x108)));
     }
 
     /// An older version has written it, or this one, and either may read it.

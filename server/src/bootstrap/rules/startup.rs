@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 
+use super::origin::{Kind, Origin};
 use crate::membership::rules::is_majority;
 
 /// What a starting server knows about its members.
@@ -110,9 +111,37 @@ pub(crate) fn is_superseded(voters: &BTreeSet<u64>, successors: &[Successor<'_>]
     is_majority(servers.len(), voters.len())
 }
 
+/// Returns true if a majority of the `voters` offers ZooKeeper data from after a rollback, whose zxids begin at `first_zxid`.
+pub(crate) fn is_rolled_back(
+    voters: &BTreeSet<u64>,
+    first_zxid: u64,
+    sources: impl Iterator<Item = (u64, Origin)>,
+) -> bool {
+    let later = sources.filter(|(_, it)| it.kind == Kind::ZooKeeper && it.last.1 >= first_zxid);
+    let successors = later.map(|(server, _)| Successor {
+        server,
+        settled_with: &[],
+    });
+    is_superseded(voters, &successors.collect::<Vec<_>>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zookeeper_data_from_before_the_migration_show_no_rollback() {
+        let shows = |zxids: [u64; 2]| {
+            let origins = zxids.map(|zxid| Origin {
+                kind: Kind::ZooKeeper,
+                last: (1, zxid),
+                ..Origin::default()
+            });
+            is_rolled_back(&BTreeSet::from([1, 2, 3]), 100, (1..).zip(origins))
+        };
+        assert!(shows([100, 101]));
+        assert!(!shows([99, 99]) && !shows([99, 101]));
+    }
 
     #[test]
     fn only_a_majority_with_newer_zookeeper_data_supersedes_an_ensemble() {
