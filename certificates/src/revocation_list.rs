@@ -92,16 +92,15 @@ impl RevocationList {
             && !matches!(algorithms::signature(&ca.key, &signed), Signature::Wrong)
     }
 
-    /// Returns true if this list is another edition of `earlier`. The `trusted` CAs distinguish issuers that share a name.
+    /// Returns true if this list is another edition of `earlier`, or has all its revocations. The `trusted` CAs
+    /// distinguish issuers that share a name.
     pub fn replaces(&self, earlier: &Self, trusted: &[Certificate<'_>]) -> bool {
-        let agree = |one: &Option<Vec<u8>>, other: &Option<Vec<u8>>| {
-            one.is_none() || other.is_none() || one == other
-        };
-        let has_scope =
-            agree(&self.partition, &earlier.partition) && (earlier.is_delta || !self.is_delta);
+        let has_key =
+            self.key_id.is_none() || earlier.key_id.is_none() || self.key_id == earlier.key_id;
+        let has_scope = self.partition == earlier.partition && self.is_delta == earlier.is_delta;
         self == earlier
             || (are_same(&self.issuer, &earlier.issuer)
-                && agree(&self.key_id, &earlier.key_id)
+                && has_key
                 && (has_scope || self.serials.is_superset(&earlier.serials))
                 && trusted
                     .iter()

@@ -252,6 +252,39 @@ fn one_client_certificate_passes_both_ports_when_servers_have_their_own_ca() {
     }
 }
 
+#[test]
+fn check_and_startup_warn_of_a_file_that_may_have_lost_a_revocation_list() {
+    let (lab, key) = (Lab::new(), rcgen::KeyPair::generate().expect("a key"));
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let ca = params.self_signed(&key).expect("a certificate").pem();
+    let list = rcgen::CertificateRevocationListParams {
+        this_update: rcgen::date_time_ymd(2001, 1, 1),
+        next_update: rcgen::date_time_ymd(2101, 1, 1),
+        crl_number: 1.into(),
+        issuing_distribution_point: None,
+        revoked_certs: Vec::new(),
+        key_identifier_method: rcgen::KeyIdMethod::Sha256,
+    };
+    let list = list.signed_by(&rcgen::Issuer::new(params, key));
+    let write = |path, text: &str| fs::write(lab.expand(path), text).expect("a file");
+    write("@/crl.pem", &list.expect("a list").pem().expect("PEM"));
+    let other = fs::read_to_string(lab.expand("@/theirs/ca.pem")).expect("a file");
+    lab.configure(&format!(
+        "secureClientPort={}\nsecureClientPortAddress=127.0.0.1\nssl.keyStore.location=@/ours/127.0.0.1.pem\n\
+         ssl.trustStore.location=@/cas.pem\nssl.crlFile=@/crl.pem\n",
+        reserve_port()
+    ));
+    for (trusted, warns) in [(ca.clone(), false), (ca + &other, true)] {
+        write("@/cas.pem", &trusted);
+        let report = said(&lab.run("check @/zoo.cfg"), 0);
+        assert_eq!(report.contains("ssl.crlFile"), warns, "{report}");
+    }
+    let mut server = Server::run(&["serve", &lab.expand("@/zoo.cfg")], &[]);
+    server.says("ssl.crlFile");
+    server.says("serving clients");
+}
+
 mod ci_tier {
     use std::path::Path;
 

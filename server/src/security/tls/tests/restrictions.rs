@@ -1,7 +1,8 @@
 //! Revocation lists, allowed names, and peers that are not authenticated.
 
 use rcgen::{
-    CertificateRevocationList, CertificateRevocationListParams, KeyIdMethod, RevokedCertParams,
+    CertificateRevocationList, CertificateRevocationListParams, CrlDistributionPoint,
+    CrlIssuingDistributionPoint, KeyIdMethod, RevokedCertParams,
 };
 
 use super::*;
@@ -27,6 +28,14 @@ impl Folder {
     }
 
     fn revocation_list(&self, serials: &[u64]) -> CertificateRevocationList {
+        self.partial_revocation_list(None, serials)
+    }
+
+    fn partial_revocation_list(
+        &self,
+        part: Option<&str>,
+        serials: &[u64],
+    ) -> CertificateRevocationList {
         let date = date_time_ymd(2001, 1, 1);
         let entry = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
@@ -39,7 +48,12 @@ impl Folder {
             // An outdated list still applies.
             next_update: date_time_ymd(2002, 1, 1),
             crl_number: 1.into(),
-            issuing_distribution_point: None,
+            issuing_distribution_point: part.map(|it| CrlIssuingDistributionPoint {
+                distribution_point: CrlDistributionPoint {
+                    uris: vec![it.to_owned()],
+                },
+                scope: None,
+            }),
             revoked_certs: serials.iter().map(entry).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
@@ -294,6 +308,28 @@ async fn a_lost_list_of_a_trusted_ca_is_kept_while_the_other_lists_are_updated()
         folder.write("crl", &(list(&folder, &[]) + &list(&other, &[])));
         assert!(server.reload().unwrap());
         assert!(admits(&server, &revoked).await);
+    }
+}
+
+#[tokio::test]
+async fn either_of_two_lists_of_one_ca_is_kept_until_the_other_has_its_revocations() {
+    let folder = Folder::new();
+    let part = |serials: &[u64]| {
+        folder
+            .partial_revocation_list(Some("urn:part"), serials)
+            .pem()
+            .unwrap()
+    };
+    let peers = [1, 2].map(|serial| folder.peer("peer", &["localhost"], serial));
+    for remaining in [list(&folder, &[1]), part(&[2])] {
+        folder.write("crl", &(list(&folder, &[1]) + &part(&[2])));
+        let server = folder.with_revocation_list().unwrap();
+        folder.write("crl", &remaining);
+        server.reload().unwrap_err();
+        assert!(!admits(&server, &peers[0]).await && !admits(&server, &peers[1]).await);
+        folder.revoke(&[1, 2]);
+        server.reload().unwrap();
+        assert_eq!(server.omission(), None);
     }
 }
 
