@@ -289,7 +289,10 @@ impl AdminPort {
         let read = download.read_to_end(&mut body);
         read.map_err(|error| self.no_response(&error))?;
         let answer = serde_json::from_slice::<Value>(&body).ok();
-        let answer = answer.filter(|it| status.is_success() || it["error"].is_string());
+        // Only a proxy responds with this status.
+        let is_gateway = status == StatusCode::BAD_GATEWAY;
+        let answer =
+            answer.filter(|it| status.is_success() || (it["error"].is_string() && !is_gateway));
         let answer = answer.ok_or_else(|| self.unexpected(status, &body))?;
         let status = status.as_str();
         match answer["error"].as_str() {
@@ -356,6 +359,7 @@ mod tests {
     fn an_unexpected_response_is_a_failure_that_names_its_status_and_cause() {
         for (status, body, fact) in [
             ("502", "<html>Bad Gateway</html>", "proxy"),
+            ("502", r#"{"error":"Bad Gateway"}"#, "proxy"),
             ("503", r#"{"message":"no upstream"}"#, "proxy"),
             ("403", "add it to admin.allowedHosts", "admin.allowedHosts"),
             ("404", "not found", "admin.commandURL"),
@@ -388,5 +392,12 @@ mod tests {
             assert!(!message.contains("admin.enableServer"), "{message}");
             assert_eq!(message.contains("http://192.0.2.1:80"), is_assumed);
         }
+        let ca = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, ca).unwrap();
+        let tls = || Ok(Some(TlsOptions::from_files(file.path()).build().unwrap()));
+        let port = AdminPort::elsewhere("https", "192.0.2.1", tls).unwrap();
+        let message = port.no_response(&refused).message;
+        assert!(message.contains("https://192.0.2.1:443"), "{message}");
     }
 }

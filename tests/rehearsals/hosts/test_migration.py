@@ -226,6 +226,8 @@ def test_protect_the_admin_port(ensemble):
     ops.run(guide.command())
     ops.run(f"! {ensemble.application} {guide.command()}")
     ops.run("! curl -fsS http://zk1:8080/commands/monitor")
+    ops.run("! curl -fsS http://zk1:8080/readyz")
+    ensemble.servers[0].run("curl -fsS http://localhost:8080/readyz")
 
 
 def test_protect_the_metrics_port(ensemble):
