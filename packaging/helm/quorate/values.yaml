@@ -39,7 +39,7 @@ superDigest:
 extraEnv: []
 
 # Additional volumes for the servers, such as a Secret with a keytab and a JAAS file, in the formats of a pod's
-# `volumes` and a container's `volumeMounts`. Without a mount at /tmp, temporary files go to the data volume.
+# `volumes` and a container's `volumeMounts`. A mount at /tmp replaces the chart's emptyDir.
 extraVolumes: []
 extraVolumeMounts: []
 

@@ -5,8 +5,9 @@ use super::error::{ConfigWarning, Note, Place};
 use super::raw::RawSettings;
 
 const SUPERUSER: &str = "X509AuthenticationProvider.superUser";
-const STAGES: &str = "Quorate 0.4.0 and earlier ignore this key and may be unable to connect with this server, so remove \
-     the line until all servers are upgraded";
+const STAGES: &str = "the peer port now also accepts certificates that are valid only for clients, so it must not trust your \
+     applications' CA; Quorate 0.4.0 and earlier ignore this key and may be unable to connect with this server, so remove the \
+     line until all servers are upgraded";
 
 pub(super) fn warnings(config: &Settings, set: &RawSettings) -> Vec<ConfigWarning> {
     let mut warnings = Vec::new();

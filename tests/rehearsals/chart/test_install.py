@@ -104,6 +104,9 @@ def test_the_chart_is_an_optional_dependency(release):
     for setting, is_new in [("fullnameOverride=renamed", False), ("nameOverride=separate", True)]:
         assert ("kind: Job" in release.upgrade(f"--set quorate.{setting} --dry-run=server")) == is_new, setting
 
+    notes = guide("Use the chart as a dependency").inline("notes")
+    assert "Warning:" in release.upgrade(f"--set-json 'quorate.maintenance.pods=[2]' --dry-run=server {notes}")
+
     release.upgrade("--set quorate.enabled=false")
     until("the pods are gone", lambda: not release.manifests())
     release.run(enable)
