@@ -83,6 +83,7 @@ pub mod metrics {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
+    pub use crate::bootstrap::files::zookeeper::note_exported;
     pub use crate::compat::configured::{check_access, required_tls_files};
     #[cfg(feature = "fuzzing")]
     pub use crate::config::lookup::disable_name_lookups;

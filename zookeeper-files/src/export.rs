@@ -86,6 +86,20 @@ pub fn export(
     folder: &Path,
     progress: &dyn Fn(u64, u64),
 ) -> Result<Exported, ExportError> {
+    export_above(state, folder, Zxid::ZERO, progress)
+}
+
+/// Like [`export`]. An ensemble whose first quorum includes this server also continues above `used`.
+///
+/// # Errors
+///
+/// As [`export`].
+pub fn export_above(
+    state: &StateView,
+    folder: &Path,
+    used: Zxid,
+    progress: &dyn Fn(u64, u64),
+) -> Result<Exported, ExportError> {
     let folder = folder.join(SUBFOLDER);
     fs::create_dir_all(&folder).map_err(failed(&folder))?;
     if fs::read_dir(&folder)
@@ -101,11 +115,11 @@ pub fn export(
     let result = write(state, Some((ENDS_FIRST, 1)), &unfinished, progress);
     let exported = result.and_then(|(out, figures)| {
         out.finish()?;
-        for name in [CURRENT, ACCEPTED] {
+        for (name, zxid) in [(CURRENT, last_zxid), (ACCEPTED, last_zxid.max(used))] {
             let file = folder.join(name);
             let write = || {
                 let mut out = File::create_new(&file)?;
-                write!(out, "{}", epoch_of(last_zxid))?;
+                write!(out, "{}", epoch_of(zxid))?;
                 out.sync_all()
             };
             write().map_err(failed(&file))?;

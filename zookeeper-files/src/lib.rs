@@ -38,5 +38,6 @@ pub use load::{PassedOver, Restored, Summary, load, log_is_elsewhere, newest_fil
 /// The items that Quorate's own crates share. They have no stable API and may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::export::export_above;
     pub use crate::load::last_write_ms;
 }

@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use quorate_protocol::Zxid;
+use quorate_server::config::Config;
 use quorate_server::founding::{End, Legacy};
-use quorate_server::internal::create_directories;
+use quorate_server::internal::{create_directories, note_exported};
 use quorate_server::storage::file::sync_name;
-use quorate_server::takeover;
-use quorate_zookeeper_files::{Exported, SUBFOLDER, export};
+use quorate_zookeeper_files::internal::export_above;
+use quorate_zookeeper_files::{Exported, SUBFOLDER};
 use rustix::process::geteuid;
 
 use crate::print;
@@ -85,7 +86,16 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
         bail!(DataDirectory: "nothing was exported, because writes would be missing: {why}; pass --log-dir if the log is \
             elsewhere, or export another server; to accept the loss, run `quorate recover` first");
     }
-    let state = legacy.into_zookeeper_state();
+    let last = legacy.last_change();
+    // A standalone ZooKeeper ignores the epoch that keeps its zxids above `last`.
+    let may_have_peers = places.config.as_ref().is_none_or(Config::is_ensemble);
+    let is_unstarted = legacy
+        .is_unstarted_member(&folders)
+        .map_err(files::unusable)?;
+    let state = match may_have_peers && is_unstarted {
+        true => legacy.into_unstarted_zookeeper_state(),
+        false => legacy.into_zookeeper_state(),
+    };
     let keys = state
         .kv()
         .filter(|store| !store.is_unused())
@@ -96,7 +106,8 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
             let is_new = !to.exists();
             create_directories(to, 0o777).map_err(|error| unmoved(to, &error))?;
             let previous = owner::previous(to);
-            let exported = export(&state, to, &|_, _| {}).map_err(|error| unusable(&error))?;
+            let exported =
+                export_above(&state, to, last, &|_, _| {}).map_err(|error| unusable(&error))?;
             let theirs = to.join(SUBFOLDER);
             hand_over(&theirs, previous.as_ref());
             for folder in [Some(&theirs), is_new.then_some(to)].into_iter().flatten() {
@@ -109,11 +120,11 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
             forget(&unfinished)?;
             create_directories(&unfinished.join(SUBFOLDER), 0o777)
                 .map_err(|error| unmoved(&unfinished, &error))?;
-            let exported = export(&state, &unfinished, &|_, _| {});
+            let exported = export_above(&state, &unfinished, last, &|_, _| {});
             let exported = exported.map_err(|error| unusable(&error))?;
             // So that the next start finds out whether ZooKeeper has written. First, as ZooKeeper's files are old
             // until then.
-            takeover::note_given_back(&places.data, exported.last_zxid).map_err(files::unusable)?;
+            note_exported(&places.data, last, exported.last_zxid).map_err(files::unusable)?;
             let replaced = replace(&places, &unfinished)?;
             let name = exported.file.file_name().unwrap_or_default();
             let file = places.data.join(SUBFOLDER).join(name);

@@ -53,6 +53,9 @@ pub(crate) struct Recover {
     /// Recover even though the log is missing, and lose all writes since the last snapshot
     #[arg(long)]
     ignore_missing_log: bool,
+    /// Continue above this zxid or fencing token (decimal or 0x...); needed if this server has missed a rollback to ZooKeeper
+    #[arg(long, value_name = "ZXID", value_parser = holdings::parse_min_zxid)]
+    min_zxid: Option<i64>,
     /// Recover even though the log has entries that cannot be decoded
     #[arg(long, value_name = "ACTION")]
     undecodable: Option<Undecodable>,
@@ -116,7 +119,8 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     // Whoever has only looked until now must find folders, not make them.
     drop(places.lock()?);
     let mut data_dir = DataDir::open(&places.data, &places.log).map_err(files::unusable)?;
-    let (legacy, found) = summarize(Legacy::of_with(&data_dir, policy))?;
+    let (mut legacy, found) = summarize(Legacy::of_with(&data_dir, policy))?;
+    legacy.raise_zxid(Zxid(given.min_zxid.unwrap_or(0)));
     let server = server(given, &places, &found.holdings)?;
     if !is_json {
         show(&found, false)?;

@@ -113,3 +113,13 @@ impl fmt::Display for When {
         }
     }
 }
+
+pub(crate) fn parse_min_zxid(text: &str) -> Result<i64, &'static str> {
+    let parsed = match text.strip_prefix("0x") {
+        Some(digits) => i64::from_str_radix(digits, 16),
+        None => text.parse(),
+    };
+    // Session IDs have room for 2^55, and later zxids must fit too.
+    let valid = parsed.ok().filter(|it| (0..1 << 54).contains(it));
+    valid.ok_or("expected a number below 2^54, in decimal or with 0x")
+}

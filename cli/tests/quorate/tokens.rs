@@ -69,6 +69,21 @@ fn a_restore_on_a_new_disk_continues_above_later_backups_or_the_given_zxid() {
 }
 
 #[test]
+fn a_recovery_continues_above_the_given_zxid() {
+    let directory = TempDir::new().expect("a directory");
+    let seen = next_token(directory.path()) + (1 << 40);
+    let data = directory.path().join("data");
+    run(&[
+        "recover",
+        text(&data),
+        "--yes",
+        "--min-zxid",
+        &seen.to_string(),
+    ]);
+    assert!(next_token(directory.path()) > seen);
+}
+
+#[test]
 fn a_server_restored_on_a_new_disk_continues_above_what_its_peer_has_set_aside() {
     continues_above_its_peer(false);
 }

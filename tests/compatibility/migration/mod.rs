@@ -7,6 +7,7 @@
 
 mod clients;
 mod gap;
+mod rollback;
 mod running;
 mod servers;
 mod starts;

@@ -70,23 +70,13 @@ pub(crate) struct Restore {
     min_revision: Option<i64>,
     /// Continue above this zxid or fencing token (decimal or 0x...); needed on a new disk, for a backup from before a
     /// rollback to ZooKeeper
-    #[arg(long, value_name = "ZXID", value_parser = zxid)]
+    #[arg(long, value_name = "ZXID", value_parser = holdings::parse_min_zxid)]
     min_zxid: Option<i64>,
     /// Keep an etcd snapshot's revisions, history and leases; safe only if nothing was written after the snapshot
     #[arg(long, conflicts_with_all = ["at", "before", "end_leases", "min_revision", "min_zxid"])]
     keep_revisions: bool,
     #[command(flatten)]
     form: Form,
-}
-
-fn zxid(text: &str) -> Result<i64, &'static str> {
-    let parsed = match text.strip_prefix("0x") {
-        Some(digits) => i64::from_str_radix(digits, 16),
-        None => text.parse(),
-    };
-    // Session IDs have room for 2^55, and later zxids must fit too.
-    let valid = parsed.ok().filter(|it| (0..1 << 54).contains(it));
-    valid.ok_or("expected a number below 2^54, in decimal or with 0x")
 }
 
 /// What is printed as JSON by `restore`.

@@ -5,6 +5,7 @@
 //! with their ephemerals, and the new leader expires those that nobody resumes. What could mix the
 //! two histories does not go on: the ensemble's id, its other members, and its zxids.
 
+mod export;
 mod holdings;
 mod legacy;
 mod successor;

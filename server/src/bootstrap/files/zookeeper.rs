@@ -36,6 +36,8 @@ use crate::system::tasks;
 const MARK: &str = "taken-over-from-zookeeper";
 /// Stands in the mark after an export.
 const GIVEN_BACK: &str = "given back";
+/// Comes before this server's own last zxid at the time of an export.
+const OWN_LAST: &str = "until ";
 /// Comes before the zxid up to which ZooKeeper's data were taken over.
 const TAKEN_UPTO: &str = "up to ";
 /// Stands in the mark if its writer never continues past ZooKeeper's later writes, which earlier releases did.
@@ -156,6 +158,8 @@ pub(crate) struct Mark {
     is_given_back: bool,
     /// How far ZooKeeper's files went when they were taken over. Earlier versions did not write that.
     taken_upto: Option<Zxid>,
+    /// This server's last zxid when it was given back. Earlier versions exported with that zxid, and did not write it.
+    own_last: Option<Zxid>,
     /// See [`CHECKED`].
     is_checked: bool,
 }
@@ -440,7 +444,7 @@ impl ZookeeperData {
         let given_back = mark.filter(|mark| mark.is_given_back);
         (mark.is_some() || newest > last).then_some(WentOn {
             last_zxid: newest,
-            since: given_back.map(|mark| Zxid(mark.first_new.0 - 1)),
+            since: given_back.map(|mark| mark.own_last.unwrap_or(Zxid(mark.first_new.0 - 1))),
         })
     }
 
@@ -546,8 +550,18 @@ pub(crate) fn note_taken_over(
 ///
 /// [`StorageError`].
 pub fn note_given_back(data_dir: &Path, last: Zxid) -> Result<(), StorageError> {
-    let text = format!("ZooKeeper was {GIVEN_BACK} what Quorate had, in version-2.");
-    write_mark(data_dir, &text, Zxid(last.0.saturating_add(1)))
+    note_exported(data_dir, last, last)
+}
+
+/// Like [`note_given_back`], for a snapshot whose zxid `exported` differs from this server's `last`.
+///
+/// # Errors
+///
+/// [`StorageError`].
+pub fn note_exported(data_dir: &Path, last: Zxid, exported: Zxid) -> Result<(), StorageError> {
+    let text =
+        format!("ZooKeeper was {GIVEN_BACK} what Quorate had {OWN_LAST}{last}, in version-2.");
+    write_mark(data_dir, &text, Zxid(exported.0.saturating_add(1)))
 }
 
 /// Notes that all that ZooKeeper has in these directories is not to be gone on from, as an operator has chosen
@@ -600,12 +614,16 @@ fn read_mark(data_dir: &Path) -> Result<Option<Mark>, TakeoverError> {
     };
     let zxid = |digits: &str| i64::from_str_radix(digits, 16).ok().map(Zxid);
     let first_new = text.trim_end().rsplit("0x").next().and_then(zxid);
-    let taken_upto = text.split_once(&format!("{TAKEN_UPTO}0x"));
+    let after = |words| {
+        let (_, rest) = text.split_once(&format!("{words}0x"))?;
+        zxid(rest.split(',').next()?)
+    };
     Ok(Some(Mark {
         first_new: first_new.ok_or(TakeoverError::Mark { mark })?,
         is_given_back: text.contains(GIVEN_BACK),
         is_checked: text.contains(CHECKED),
-        taken_upto: taken_upto.and_then(|(_, rest)| zxid(rest.split(',').next()?)),
+        taken_upto: after(TAKEN_UPTO),
+        own_last: after(OWN_LAST),
     }))
 }
 

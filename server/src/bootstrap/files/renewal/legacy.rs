@@ -7,7 +7,7 @@ use quorate_protocol::Zxid;
 use quorate_state::internal::{Action, Command};
 use quorate_state::{Origin, Rules, State, kv};
 
-use super::{End, Holdings, NO_SERVER, RenewError};
+use super::{End, Holdings, NO_SERVER, RenewError, export};
 use crate::bootstrap::contact::usage;
 use crate::bootstrap::files::readable_log::read_log;
 use crate::bootstrap::files::source::backup_id;
@@ -36,7 +36,9 @@ pub struct Legacy {
     last_applied: Option<LogId>,
     members_set_by: Option<LogId>,
     /// The zxid of the last entry that was not a leader's first and empty one.
-    last_change: Zxid,
+    pub(super) last_change: Zxid,
+    /// See [`export::rank`].
+    pub(super) rank: u64,
     /// The zxid of the last write of a client that the log has, committed or not.
     last_client_write: Option<Zxid>,
     /// The log has all entries after this zxid.
@@ -172,16 +174,14 @@ impl Legacy {
             },
             ..Holdings::of(folders.data(), identity, &members, &state)
         };
+        let last = taken.last().map(|entry| entry.id).or(applied);
         let legacy = Self {
             identity,
             holdings,
             state,
             members,
-            last_applied: taken
-                .last()
-                .map(|entry| entry.id)
-                .or(applied)
-                .map(to_log_id),
+            last_applied: last.map(to_log_id),
+            rank: last.map_or(0, |last| export::rank(&entries, last)),
             members_set_by,
             last_change,
             last_client_write,
@@ -214,6 +214,7 @@ impl Legacy {
             state,
             members,
             last_applied: None,
+            rank: 0,
             members_set_by: None,
             last_client_write: None,
             log_from: Zxid(i64::MAX),
@@ -284,17 +285,10 @@ impl Legacy {
         &self.holdings
     }
 
-    /// The contents, for ZooKeeper. Its servers take equal last zxids for equal data, and where one has a higher
-    /// zxid than their leader, it has to cut its log, which it does not have. So the empty entries at the end do
-    /// not count, of which some servers have more than others. All else does, also where it has left no trace in a
-    /// znode, such as a session, a refused request, or the first zxid after a takeover: ZooKeeper turns clients away
-    /// that have seen a higher zxid than it has.
-    pub fn into_zookeeper_state(self) -> State {
-        let mut state = self.state;
-        if self.last_change > Zxid::ZERO {
-            state.skip(self.last_change);
-        }
-        state
+    /// Makes a new ensemble from these data begin above `zxid`.
+    #[doc(hidden)]
+    pub fn raise_zxid(&mut self, zxid: Zxid) {
+        self.state.skip(self.state.last_zxid().max(zxid));
     }
 
     /// The contents.

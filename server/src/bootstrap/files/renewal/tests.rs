@@ -475,9 +475,40 @@ fn where_clients_find_it_is_for_the_file_to_say_again_whatever_a_reconfig_said_b
     assert!(members.nodes().all(|(_, node)| node.changed_ms == 0));
 }
 
-/// The zxid with which ZooKeeper goes on.
+/// The zxid above which ZooKeeper goes on.
 fn given_back(disk: &MemoryDisk) -> Zxid {
-    look(disk).into_zookeeper_state().last_zxid()
+    let legacy = look(disk);
+    let last = legacy.last_change();
+    assert!(legacy.into_zookeeper_state().last_zxid() >= last);
+    last
+}
+
+#[test]
+fn zookeeper_prefers_a_later_term_to_a_longer_log() {
+    // Each entry is a term, and whether it is a write.
+    let exported = |entries: &[(u64, bool)]| {
+        let mut maker = sound();
+        let session = maker.open_session();
+        for (index, &(term, is_write)) in entries.iter().enumerate() {
+            match is_write {
+                true => maker.create(term, session, &format!("/new{index}"), 0),
+                false => maker.add(term, BLANK, Bytes::new()),
+            }
+        }
+        look(&maker.close()).into_zookeeper_state().last_zxid()
+    };
+    let ascending = [
+        exported(&[(1, true)]),
+        exported(&[(1, true); 5]),
+        exported(&[(2, false), (2, true)]),
+        exported(&[(2, false), (2, true), (2, true)]),
+        // A new leader's empty entry commits an earlier write, which the log before lacks.
+        exported(&[(1, true), (3, false), (4, false)]),
+        exported(&[(1, true), (3, false), (3, true)]),
+    ];
+    let stopped_last = exported(&[(1, true), (2, false), (3, false)]);
+    assert_eq!(stopped_last, ascending[0]);
+    assert!(ascending.is_sorted_by(|a, b| a < b), "{ascending:?}");
 }
 
 #[test]
