@@ -22,6 +22,8 @@ pub struct RevocationList {
     /// Distinguishes the lists of an issuer that divides its revocations among several.
     partition: Option<Vec<u8>>,
     is_delta: bool,
+    /// `thisUpdate`, with a four-digit year, so that later times compare as greater.
+    issued: Vec<u8>,
     signed: Vec<u8>,
     algorithm: Vec<u8>,
     signature: Vec<u8>,
@@ -41,7 +43,7 @@ impl RevocationList {
         let _version = fields.take_if(tag::INTEGER)?;
         let algorithm = fields.take(tag::SEQUENCE)?;
         let issuer = fields.take(tag::SEQUENCE)?;
-        let _this_update = take_time(&mut fields)?.ok_or(Malformed)?;
+        let issued = take_time(&mut fields)?.ok_or(Malformed)?;
         let _next_update = take_time(&mut fields)?;
         let entries = fields.take_if(tag::SEQUENCE)?.unwrap_or_default();
         let extensions = fields.take_if(tag::context(0))?.unwrap_or_default();
@@ -68,6 +70,7 @@ impl RevocationList {
             key_id: key_id.map(<[u8]>::to_vec),
             partition: extension(DISTRIBUTION_POINT).map(<[u8]>::to_vec),
             is_delta: extension(DELTA_INDICATOR).is_some(),
+            issued,
             signed: signed.to_vec(),
             algorithm: algorithm.to_vec(),
             signature: signature.unwrap_or_default().to_vec(),
@@ -92,12 +95,18 @@ impl RevocationList {
             && !matches!(algorithms::signature(&ca.key, &signed), Signature::Wrong)
     }
 
-    /// Returns true if this list is another edition of `earlier`, or has all its revocations. The `trusted` CAs
+    /// Returns true if this list is a later edition of `earlier`, or has all its revocations. The `trusted` CAs
     /// distinguish issuers that share a name.
     pub fn replaces(&self, earlier: &Self, trusted: &[Certificate<'_>]) -> bool {
         let has_key =
             self.key_id.is_none() || earlier.key_id.is_none() || self.key_id == earlier.key_id;
-        let has_scope = self.partition == earlier.partition && self.is_delta == earlier.is_delta;
+        let is_newer = match (self.is_delta, earlier.is_delta) {
+            (true, false) => return false,
+            // A complete list has the revocations of the deltas before it.
+            (false, true) => self.issued > earlier.issued,
+            _ => self.issued >= earlier.issued,
+        };
+        let has_scope = is_newer && self.partition == earlier.partition;
         self == earlier
             || (are_same(&self.issuer, &earlier.issuer)
                 && has_key
@@ -113,11 +122,13 @@ impl RevocationList {
     }
 }
 
-fn take_time<'a>(fields: &mut Reader<'a>) -> Result<Option<&'a [u8]>, Malformed> {
-    match fields.take_if(tag::UTC_TIME)? {
-        None => fields.take_if(tag::GENERALIZED_TIME),
-        time => Ok(time),
-    }
+/// Reads a time as `GeneralizedTime`. A two-digit year is from 1950 to 2049 (RFC 5280, section 5.1.2.4).
+fn take_time(fields: &mut Reader<'_>) -> Result<Option<Vec<u8>>, Malformed> {
+    Ok(match fields.take_if(tag::UTC_TIME)? {
+        Some(time) if time < b"50".as_slice() => Some([b"20", time].concat()),
+        Some(time) => Some([b"19", time].concat()),
+        None => fields.take_if(tag::GENERALIZED_TIME)?.map(<[u8]>::to_vec),
+    })
 }
 
 pub(crate) fn without_padding(serial: &[u8]) -> &[u8] {

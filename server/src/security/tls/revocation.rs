@@ -1,6 +1,6 @@
 //! The revocation lists in effect on one port.
 //!
-//! A list that disappears from the file is kept, whatever its dates, until the file has another edition of it, its root CA
+//! A list that disappears from the file is kept, whatever its dates, until the file has a later edition of it, its root CA
 //! leaves the trust store, or the server restarts. The kept lists are bounded by the issuers that the file has had.
 
 use quorate_certificates::internal::RevocationList;

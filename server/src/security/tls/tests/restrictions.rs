@@ -28,15 +28,11 @@ impl Folder {
     }
 
     fn revocation_list(&self, serials: &[u64]) -> CertificateRevocationList {
-        self.partial_revocation_list(None, serials)
+        self.edition(2001, None, serials)
     }
 
-    fn partial_revocation_list(
-        &self,
-        part: Option<&str>,
-        serials: &[u64],
-    ) -> CertificateRevocationList {
-        let date = date_time_ymd(2001, 1, 1);
+    fn edition(&self, year: i32, part: Option<&str>, serials: &[u64]) -> CertificateRevocationList {
+        let date = date_time_ymd(year, 1, 1);
         let entry = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
             revocation_time: date,
@@ -316,7 +312,7 @@ async fn either_of_two_lists_of_one_ca_is_kept_until_the_other_has_its_revocatio
     let folder = Folder::new();
     let part = |serials: &[u64]| {
         folder
-            .partial_revocation_list(Some("urn:part"), serials)
+            .edition(2001, Some("urn:part"), serials)
             .pem()
             .unwrap()
     };
@@ -331,6 +327,20 @@ async fn either_of_two_lists_of_one_ca_is_kept_until_the_other_has_its_revocatio
         server.reload().unwrap();
         assert_eq!(server.omission(), None);
     }
+}
+
+#[tokio::test]
+async fn an_older_edition_of_a_list_readmits_no_client() {
+    let folder = Folder::new();
+    let peer = folder.peer("peer", &["localhost"], 1);
+    folder.revoke(&[1]);
+    let server = folder.with_revocation_list().unwrap();
+    folder.write("crl", &folder.edition(1999, None, &[]).pem().unwrap());
+    server.reload().unwrap_err();
+    assert!(!admits(&server, &peer).await);
+    folder.revoke(&[]);
+    server.reload().unwrap();
+    assert!(admits(&server, &peer).await);
 }
 
 #[tokio::test]
