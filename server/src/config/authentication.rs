@@ -225,7 +225,9 @@ pub(super) fn provider(entry: &Entry) -> Checked {
     let others = ["DigestAuthenticationProvider", "IPAuthenticationProvider"];
     match [SASL, X509, ENSEMBLE].contains(&class) || others.contains(&class) {
         true => Ok((Value::Text(class.to_owned()), None)),
-        false => idle("custom Java authentication providers are not supported"),
+        false => idle(
+            "custom Java authentication providers are not supported, so no client is rejected that only this class would reject",
+        ),
     }
 }
 

@@ -158,7 +158,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             .flag("Client port", "connections-per-address-max", "N", "QUORATE_CONNECTIONS_PER_ADDRESS_MAX")
             .default_with("etcdPort", "20000"),
         key("maxCnxns", Number(I32_MIN, I32_MAX), "0",
-            "Maximum connections in total; 0 means unlimited.")
+            "Maximum connections in total; with 0, only the open-file limit applies.")
             .flag("Client port", "connections-max", "N", "QUORATE_CONNECTIONS_MAX"),
         key("leaderServes", Of(throttling::leader_serves), "yes",
             "With `no`, the leader of a multi-server ensemble serves no clients; they connect to its peers."),
@@ -502,7 +502,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Only `x509` is supported."),
         key("authProvider.N", Of(authentication::provider), "",
             "Enables a built-in provider by its ZooKeeper class name: `SASLAuthenticationProvider`, \
-             `X509AuthenticationProvider` or `EnsembleAuthenticationProvider`. Other classes have no effect."),
+             `X509AuthenticationProvider` or `EnsembleAuthenticationProvider`. Other classes have no effect, and are refused as `authProvider.x509` if clients present certificates."),
         key("enforce.auth.enabled", Switch, "false",
             "With `true`, clients [must authenticate](security.md#requiring-authentication) with a scheme in \
              `enforce.auth.schemes`."),

@@ -254,6 +254,7 @@ impl TlsPortSettings {
         if settings.client_auth != ClientAuth::None {
             settings.use_directional_stores(set);
             settings.check_revocation(set)?;
+            settings.check_provider(set)?;
         }
         if settings.trust_store.is_none() && settings.client_auth != ClientAuth::None {
             let what = match port {
@@ -305,6 +306,20 @@ impl TlsPortSettings {
             "the server does not download revocation lists, so it would admit revoked certificates: set {prefix}crlFile, or \
              accept that with {prefix}crl=false"
         )))
+    }
+
+    /// In ZooKeeper, a class for the `x509` scheme decides which trusted certificates are admitted.
+    fn check_provider(&self, set: &RawSettings) -> Result<(), ConfigError> {
+        let custom = set
+            .last("authProvider.x509")
+            .filter(|it| it.value.text().is_none());
+        match custom.filter(|_| self.port == TlsPort::Client) {
+            Some(setting) => Err(setting.place.invalid(
+                "the server cannot run a Java class, so it would admit every trusted certificate: remove the line, and \
+                 restrict clients with ssl.allowedCommonNames or ssl.crlFile",
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Returns the settings that apply if only the key store is set.

@@ -28,6 +28,22 @@ fn the_server_trust_store_replaces_the_shared_one_only_where_certificates_are_ve
 }
 
 #[test]
+fn a_custom_provider_for_certificates_is_rejected_only_where_they_are_verified() {
+    let line = "authProvider.x509=org.example.OnlySome";
+    let error = with_tls(line).load().unwrap_err().to_string();
+    has(&error, "authProvider.x509");
+    for files in [
+        with_tls(&format!("{line}\nssl.clientAuth=none")),
+        with_tls("authProvider.1=org.example.Tokens"),
+        Files::with(line),
+    ] {
+        has(only(&files.warnings()), "authProvider.");
+    }
+    with_tls("authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider")
+        .config();
+}
+
+#[test]
 fn the_admin_trust_store_takes_the_clients_revocations_and_not_the_peers_restrictions() {
     let peers = STORES.replace("ssl.", "ssl.quorum.").replace("/t", "/q");
     let files = with_tls(&format!(

@@ -185,6 +185,8 @@ fn refused_lone_start(config: &Settings) -> Option<FormationError> {
     })
 }
 
+const ADMIN_PORT: &str = "admin.serverPort";
+
 /// Where a server would listen.
 struct Port {
     key: String,
@@ -211,7 +213,7 @@ fn ports(config: &Settings, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<Port> 
             true,
         ),
         ("etcdPort", config.etcd.address, true),
-        ("admin.serverPort", config.admin.address, false),
+        (ADMIN_PORT, config.admin.address, false),
         ("metricsProvider.httpPort", config.monitoring.address, false),
         (
             "metricsProvider.httpsPort",
@@ -249,7 +251,9 @@ fn clashes(ports: &[Port]) -> impl Iterator<Item = (bool, String)> {
                 other.key,
                 a.port()
             );
-            (one.is_needed && other.is_needed, what)
+            // The admin port opens first, so it takes the address from the other.
+            let blocks = |it: &Port| it.is_needed || it.key == ADMIN_PORT;
+            (blocks(one) && blocks(other), what)
         })
     })
 }
@@ -355,6 +359,10 @@ mod tests {
                 "clientPort and server.1 both use port 24100",
             ),
             (
+                "admin.serverPort=24100\n",
+                "clientPort and admin.serverPort both use port 24100",
+            ),
+            (
                 "clientPortAddress=192.0.2.1\n",
                 "192.0.2.1 is not an address of this machine",
             ),
@@ -375,8 +383,9 @@ mod tests {
         for (lines, words) in [
             ("clientport=1\n", "clientport"),
             (
-                "admin.serverPort=24100\n",
-                "clientPort and admin.serverPort both use port 24100",
+                "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
+                 metricsProvider.httpPort=24100\n",
+                "clientPort and metricsProvider.httpPort both use port 24100",
             ),
             (folder, "scheduled backups would fail"),
             (&nobody, "server.4: \"nobody.invalid\" cannot be resolved"),
