@@ -28,6 +28,12 @@ impl MemoryReport {
                 .then(|| data_size.saturating_add(own.capacity)),
         }
     }
+
+    /// Returns false if the server has stopped, or will before it reaches `data_size`, which even its whole reserve cannot hold.
+    fn can_apply(&self, data_size: i64) -> bool {
+        let half_reserve = self.coordination_max.saturating_sub(self.data_max);
+        !self.has_stopped && self.coordination_max.saturating_add(half_reserve) >= data_size
+    }
 }
 
 pub(super) struct Peers<Q> {
@@ -88,7 +94,7 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
         let of_peers = of_peers.map_or(i64::MIN, |it| it.saturating_sub(data_size));
         let of_peers = of_peers.min(rationed - 1);
         // Stopped servers still complete a quorum, so locks need room only on all that apply.
-        let applying = self.all_recent().filter(|it| !it.has_stopped);
+        let applying = self.all_recent().filter(|it| it.can_apply(data_size));
         let of_all = applying.map(|it| it.coordination_max).min();
         let of_all = of_all.unwrap_or(i64::MAX).saturating_sub(data_size);
         // A single voter is waited for, because it would otherwise stop applying during a routine snapshot. That does not hold for
@@ -220,6 +226,7 @@ mod tests {
         };
         assert!(room(&[stopped(), stopped()]) > 1 << 60);
         assert_eq!(room(&[stopped(), peer(-60)]), -10);
+        assert!(room(&[SILENT, peer(-110)]) > 1 << 60, "it is about to stop");
         assert_eq!(room(&[stopped(), stopped(), stopped(), peer(5)]), 55);
     }
 
