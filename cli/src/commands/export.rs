@@ -15,9 +15,11 @@ use quorate_protocol::Zxid;
 use quorate_server::config::Config;
 use quorate_server::founding::{End, Legacy};
 use quorate_server::internal::{create_directories, note_exported};
+use quorate_server::offline::Folders;
 use quorate_server::storage::file::sync_name;
+use quorate_state::State;
 use quorate_zookeeper_files::internal::export_above;
-use quorate_zookeeper_files::{Exported, SUBFOLDER};
+use quorate_zookeeper_files::{Exported, SUBFOLDER, export};
 use rustix::process::geteuid;
 
 use crate::print;
@@ -87,15 +89,7 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
             elsewhere, or export another server; to accept the loss, run `quorate recover` first");
     }
     let last = legacy.last_change();
-    // A standalone ZooKeeper ignores the epoch that keeps its zxids above `last`.
-    let may_have_peers = places.config.as_ref().is_none_or(Config::is_ensemble);
-    let is_unstarted = legacy
-        .is_unstarted_member(&folders)
-        .map_err(files::unusable)?;
-    let state = match may_have_peers && is_unstarted {
-        true => legacy.into_unstarted_zookeeper_state(),
-        false => legacy.into_zookeeper_state(),
-    };
+    let state = choose_state(legacy, &folders, &places, given.to.is_none())?;
     let keys = state
         .kv()
         .filter(|store| !store.is_unused())
@@ -106,8 +100,7 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
             let is_new = !to.exists();
             create_directories(to, 0o777).map_err(|error| unmoved(to, &error))?;
             let previous = owner::previous(to);
-            let exported =
-                export_above(&state, to, last, &|_, _| {}).map_err(|error| unusable(&error))?;
+            let exported = export(&state, to, &|_, _| {}).map_err(|error| unusable(&error))?;
             let theirs = to.join(SUBFOLDER);
             hand_over(&theirs, previous.as_ref());
             for folder in [Some(&theirs), is_new.then_some(to)].into_iter().flatten() {
@@ -144,6 +137,35 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
         Ok::<_, Infallible>(())
     });
     print::out(|out| print(&exported, &replaced, out))
+}
+
+/// Returns the state with the zxid that decides ZooKeeper's election, and warns if that zxid cannot be relied on.
+fn choose_state(
+    legacy: Legacy,
+    folders: &Folders,
+    places: &Places,
+    is_in_place: bool,
+) -> Result<State, Failure> {
+    let is_unstarted = legacy
+        .is_unstarted_member(folders)
+        .map_err(files::unusable)?;
+    let has_peers = places.config.as_ref().map(Config::is_ensemble);
+    // A standalone ZooKeeper ignores the epoch that keeps the zxids of an unstarted member's export from decreasing.
+    if is_in_place && is_unstarted && has_peers == Some(true) {
+        say!(err: "warning: this server has not run since its restore, so ZooKeeper prefers the data of any server that has: \
+            to keep the restored data instead, empty {SUBFOLDER} on the servers that you have not restored");
+        return Ok(legacy.into_unstarted_zookeeper_state());
+    }
+    if (is_unstarted && has_peers != Some(false))
+        || (!is_in_place && legacy.holdings().members.len() > 1)
+    {
+        say!(err: "warning: do not combine this export with those of other servers, because ZooKeeper could elect one that \
+            lacks writes: to roll back an ensemble, run `quorate export zoo.cfg` on each server, without --to");
+    }
+    Ok(match is_in_place {
+        true => legacy.into_ranked_zookeeper_state(),
+        false => legacy.into_zookeeper_state(),
+    })
 }
 
 /// Only root can change an owner. The output names the resulting one, so a failure is only a warning.

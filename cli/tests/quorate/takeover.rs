@@ -106,6 +106,23 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
     end(server);
 }
 
+#[test]
+fn a_copy_of_an_earlier_export_does_not_replace_later_writes() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (data, copy) = (folder.path().join("data"), folder.path().join("copy"));
+    let write = |new| {
+        let mut server = Server::start(&data, &[]);
+        let before = replace(&mut server, new);
+        end(server);
+        before
+    };
+    write("1");
+    said(&quorate(&["export", text(&data), "--to", text(&copy)]), 0);
+    write("2");
+    copy_folder(&copy.join("version-2"), &data);
+    assert_eq!(write("3").as_deref(), Some("2"));
+}
+
 /// In `elsewhere` is what ZooKeeper has in `data`, and what it sets `/a` to then.
 fn zookeeper_writes(data: &Path, elsewhere: &Path, new: &str) {
     fs::create_dir(elsewhere).expect("it is new");

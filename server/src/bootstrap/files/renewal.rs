@@ -112,13 +112,14 @@ impl Legacy {
         let wall_ms = terms.clock.wall_ms();
         let origin = data_dir.origin().and_then(origin::Origin::from_stored);
         let continued = data_dir.continued().with_origin(origin);
+        let zxid_min = unused_in(data_dir, terms).max(self.first_above_exports(wall_ms));
         let mut successor = Successor::new(
             self.state,
             &self.members,
             old,
             continued,
             wall_ms,
-            unused_in(data_dir, terms),
+            zxid_min,
             terms,
         )
         .with_new_revisions(wall_ms, terms);
@@ -154,6 +155,7 @@ impl Legacy {
     ) -> Result<(Identity, Zxid), RenewError> {
         self.refuse_damage(terms)?;
         let zxid_min = zxid_min.max(unused_in(data_dir, terms));
+        let zxid_min = zxid_min.max(self.first_above_exports(terms.clock.wall_ms()));
         let (state, members) = (self.state, &self.members);
         let successor = Successor::new(
             state,

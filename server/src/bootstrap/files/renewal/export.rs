@@ -9,7 +9,8 @@ use quorate_protocol::Zxid;
 use quorate_state::State;
 
 use super::Legacy;
-use crate::bootstrap::files::is_prepared;
+use crate::bootstrap::files::used_zxids::ZXIDS_LEFT_OUT;
+use crate::bootstrap::files::{first_zxid, is_prepared};
 use crate::bootstrap::rules::origin::{Kind, Origin};
 use crate::repair::offline::Folders;
 use crate::repair::offline::contents::{self, Contents};
@@ -42,13 +43,40 @@ pub(super) fn rank(entries: &[LogEntry], last: EntryId) -> u64 {
 }
 
 impl Legacy {
-    /// The contents, for ZooKeeper, with a last zxid that lets it elect a server that has all acknowledged writes.
+    /// The contents, for ZooKeeper, with the highest zxid that a client can have seen.
     pub fn into_zookeeper_state(self) -> State {
-        let gap = self.rank.cast_signed().saturating_mul(ZXIDS_PER_RANK);
-        let last = Zxid(self.last_change().0.saturating_add(gap));
+        let last = self.last_change();
+        self.into_state_at(last)
+    }
+
+    /// Like [`Legacy::into_zookeeper_state`], with a zxid that lets ZooKeeper elect a server that has all acknowledged writes.
+    ///
+    /// The export must be marked in the data directory, or a later start takes that zxid for a write by ZooKeeper.
+    #[doc(hidden)]
+    pub fn into_ranked_zookeeper_state(self) -> State {
+        let ranked = self.ranked_zxid();
+        self.into_state_at(ranked)
+    }
+
+    fn into_state_at(self, zxid: Zxid) -> State {
         let mut state = self.state;
-        state.skip(last);
+        state.skip(zxid);
         state
+    }
+
+    fn ranked_zxid(&self) -> Zxid {
+        let gap = self.rank.cast_signed().saturating_mul(ZXIDS_PER_RANK);
+        Zxid(self.last_change().0.saturating_add(gap))
+    }
+
+    /// Returns the lowest first zxid with which a new ensemble outranks the exports of the old one's other servers.
+    ///
+    /// The clock suffices unless the zxids are ahead of it, because it gains a term's worth in a second.
+    pub(super) fn first_above_exports(&self, wall_ms: i64) -> Zxid {
+        match self.state.last_zxid() > first_zxid(wall_ms) {
+            true => Zxid(self.ranked_zxid().0.saturating_add(ZXIDS_LEFT_OUT)),
+            false => Zxid::ZERO,
+        }
     }
 
     /// Returns true if these data, which were read from `folders`, are a member's restored backup that has never run.
@@ -70,9 +98,8 @@ impl Legacy {
     /// writes since. The backup's last write takes its place.
     #[doc(hidden)]
     pub fn into_unstarted_zookeeper_state(self) -> State {
-        let mut state = self.state;
-        state.skip(state.newest_write());
-        state
+        let written = self.state.newest_write();
+        self.into_state_at(written)
     }
 
     /// The highest zxid that a client can have seen. Every entry counts, such as a session or a refused request, except for

@@ -475,12 +475,22 @@ fn where_clients_find_it_is_for_the_file_to_say_again_whatever_a_reconfig_said_b
     assert!(members.nodes().all(|(_, node)| node.changed_ms == 0));
 }
 
-/// The zxid above which ZooKeeper goes on.
+/// The zxid with which ZooKeeper goes on.
 fn given_back(disk: &MemoryDisk) -> Zxid {
-    let legacy = look(disk);
-    let last = legacy.last_change();
-    assert!(legacy.into_zookeeper_state().last_zxid() >= last);
-    last
+    look(disk).into_zookeeper_state().last_zxid()
+}
+
+#[test]
+fn a_recovery_outranks_the_old_ensemble_whose_zxids_are_ahead_of_the_clock() {
+    let mut maker = sound();
+    maker.add(1_000, BLANK, Bytes::new());
+    let mut legacy = look(&maker.close());
+    let wall_ms = terms().clock.wall_ms();
+    assert_eq!(legacy.first_above_exports(wall_ms), Zxid::ZERO);
+    legacy.last_change = Zxid(1 << 53);
+    legacy.raise_zxid(legacy.last_change);
+    let first = legacy.first_above_exports(wall_ms);
+    assert!(first > legacy.into_ranked_zookeeper_state().last_zxid());
 }
 
 #[test]
@@ -495,7 +505,9 @@ fn zookeeper_prefers_a_later_term_to_a_longer_log() {
                 false => maker.add(term, BLANK, Bytes::new()),
             }
         }
-        look(&maker.close()).into_zookeeper_state().last_zxid()
+        look(&maker.close())
+            .into_ranked_zookeeper_state()
+            .last_zxid()
     };
     let ascending = [
         exported(&[(1, true)]),
