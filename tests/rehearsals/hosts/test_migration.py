@@ -29,6 +29,9 @@ server.3=zk3:2888:3888
 """
 # ZooKeeper's default maximum. A switch has downtime, which the session must outlast.
 LONG_SESSION_SECONDS = 40
+SERVES = "echo srvr | nc localhost 2181 | grep -E 'Mode: (leader|follower)'"
+# The service returns before its shell has become the JVM.
+RUNS = "pgrep -u zookeeper"
 NEW_KEY = "openssl req -x509 -days 365 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256"
 
 
@@ -39,7 +42,7 @@ def configure_zookeeper(host):
 
 def wait_for_zookeeper(ensemble):
     for host in ensemble.servers:
-        host.wait("echo srvr | nc localhost 2181 | grep -E 'Mode: (leader|follower)'")
+        host.wait(SERVES)
         assert host.run("ps -o user:20= -C java,quorate") == "zookeeper"
 
 
@@ -59,6 +62,11 @@ def roll_back(ensemble, replaced=()):
     for host in replaced:
         host.run(give_access)
     ensemble.everywhere(start)
+    for host in ensemble.servers:
+        host.wait(f"{SERVES} || ! {RUNS}")
+    for host in ensemble.servers:
+        if host.attempt(RUNS).returncode:
+            host.run(section(MIGRATE, "Roll back to ZooKeeper").inline("restart"))
     wait_for_zookeeper(ensemble)
 
 

@@ -62,7 +62,7 @@ def test_check_fails_for_each_file_that_the_sandbox_hides(host):
     host.run("echo unused | sudo tee /home/password")
     edit(host, "ssl.keyStore.passwordPath=/home/password")
     assert "ProtectHome" in host.run(f"{check} 2>&1", code=3)
-    host.run(f"sudo cp -a /home/zoo.cfg {CONFIG}")
+    host.run(f"sudo cp -a /home/zoo.cfg {CONFIG}; sudo rm -r {certs}")
 
 
 def test_zkserver_sh_runs_a_server_for_the_owner_of_the_data_only(host):
