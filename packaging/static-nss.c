@@ -3,7 +3,8 @@
 // Otherwise glibc loads the modules that the host's nsswitch.conf lists. They bring a second C library into the
 // process, and those with thread-local variables, such as systemd's, crash it.
 //
-// musl has no such modules, but needs a Rust target that only rustup distributes, and its speed has not been measured.
+// musl has no such modules, but a ZooKeeper write takes 19% more CPU time with it (14 to 25%); reads and the etcd API
+// tie. That is the median of five rounds of `quorate-bench compare --before`, with static `quick` builds.
 //
 // packaging/release links this file. It is C because the Rust crates forbid unsafe code.
 
