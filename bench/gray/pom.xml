@@ -1,4 +1,4 @@
-<!-- The ZooKeeper server for `just gray-failures` and `just zones`, with the libraries that its distribution adds. -->
+<!-- The ZooKeeper server for the benchmarks, with the libraries that its distribution adds. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>quorate</groupId>
@@ -8,7 +8,7 @@
     <dependency>
       <groupId>org.apache.zookeeper</groupId>
       <artifactId>zookeeper</artifactId>
-      <version>3.9.6</version>
+      <version>3.10.0</version>
     </dependency>
     <dependency>
       <groupId>io.dropwizard.metrics</groupId>

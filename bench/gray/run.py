@@ -7,6 +7,7 @@ network namespaces without a route to the outside. Needs root, iproute2, strace,
 
 import argparse
 import json
+import math
 import shutil
 import statistics
 import subprocess
@@ -79,6 +80,7 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=3, help="run N ensembles concurrently; most scenes mostly wait")
     parser.add_argument("--damaged-packets", type=int, default=10_000)
     parser.add_argument("--keep", action="store_true", help="keep the logs and data of successful runs too")
+    parser.add_argument("--samples", type=Path, help="also append every measurement to this file, as a line of JSON")
     parser.add_argument("--inner-run", nargs=2, help=argparse.SUPPRESS)
     given = parser.parse_args()
     if given.inner_run:
@@ -99,6 +101,10 @@ def main() -> None:
     for run in runs:
         for row, value in (results[run] or {}).items():
             rows.setdefault(row, {}).setdefault(run[1], []).append(value)
+            if given.samples:
+                sample = {"system": run[1], "figure": row, "value": value if math.isfinite(value) else None}
+                with given.samples.open("a") as file:
+                    print(json.dumps(sample), file=file)
     print(f"| Situation | {' | '.join(systems)} |\n|{' --- |' * (len(systems) + 1)}")
     for row, values in rows.items():
         print(f"| {row} | {' | '.join(summary(values.get(it, [])) for it in systems)} |")

@@ -23,9 +23,11 @@ def warm(writers: list[Writer]) -> list[Writer]:
     return writers
 
 
-def steady_writers(ensemble: Ensemble, servers: list[int], value_bytes: int = 100) -> list[Writer]:
-    """Returns writers that each begin ten writes per second."""
-    writers = warm([Writer(ensemble, it, value_bytes, pause_s=0.1, overlaps=True) for it in servers])
+def steady_writers(
+    ensemble: Ensemble, servers: list[int], value_bytes: int = 100, interval_s: float = 0.1
+) -> list[Writer]:
+    """Returns writers that each begin a write at every interval."""
+    writers = warm([Writer(ensemble, it, value_bytes, pause_s=interval_s, overlaps=True) for it in servers])
     if not all(it.times for it in writers):
         raise RuntimeError("a server accepts no write before the fault")
     return writers
@@ -51,6 +53,21 @@ def pause_after(fault: Callable[[], object], writers: list[Writer]) -> float:
     if not wait_until(lambda: sum(sent > injected for it in writers for sent, _ in it.times) >= 3, LIMIT_S):
         return math.inf
     return longest_gap(writers, since, time.monotonic())
+
+
+def leader_killed(ensemble: Ensemble) -> Figures:
+    leader, *followers = ensemble.begin()
+    fill_log(ensemble, leader)
+    pause = pause_after(partial(ensemble.kill, leader), steady_writers(ensemble, followers, interval_s=0.01))
+    return {"The leader's process is killed: pause in ms": pause * 1000}
+
+
+def leader_silent(ensemble: Ensemble) -> Figures:
+    """As after a power loss, the leader neither responds nor closes its connections."""
+    leader, *followers = ensemble.begin()
+    fill_log(ensemble, leader)
+    cut = partial(ensemble.wires.change, ensemble.links(leader), packet_bytes_max=0)
+    return {"The leader falls silent: pause in s": pause_after(cut, steady_writers(ensemble, followers))}
 
 
 def slow_disks_failover(ensemble: Ensemble) -> Figures:
@@ -260,6 +277,8 @@ def preferred_zone_lost(layout: Layout, ensemble: Ensemble) -> Figures:
 
 def all_scenes(damaged_packet_count: int) -> dict[str, Callable[[Ensemble], Figures]]:
     return {
+        "leader-killed": leader_killed,
+        "leader-silent": leader_silent,
         "disks-failover": slow_disks_failover,
         "disks-slow": very_slow_disks,
         "region-155": partial(region_lost, 155),

@@ -22,6 +22,7 @@ from pathlib import Path
 
 TOGETHER = 10
 SESSION = 3
+FAULTS = ["killed", "stopped", "cut off"]
 
 WORK = """
 exec 9>>"$RECORD.held"
@@ -158,7 +159,9 @@ def main():
     parser.add_argument("--quorate", required=True, help="the binary")
     parser.add_argument("--etcd", help="the folder with etcd and etcdctl")
     parser.add_argument("--trials", type=int, default=100)
+    parser.add_argument("--fault", choices=FAULTS, help="only this fault")
     options = parser.parse_args()
+    faults = [options.fault] if options.fault else FAULTS
     quorate = os.path.abspath(options.quorate)
 
     with tempfile.TemporaryDirectory() as folder, open(f"{folder}/log", "w") as log:
@@ -229,12 +232,12 @@ def main():
                     name,
                 ],
             )
-        print(f"{'':14}{'killed':>12}{'stopped':>12}{'cut off':>12}   of {options.trials} each with two at once")
+        print(f"{'':14}{''.join(f'{it:>12}' for it in faults)}   of {options.trials} each with two at once")
         try:
             for tool, (port, command) in tools.items():
                 wait_for_port(port)
                 line = f"{tool:14}"
-                for fault in ("killed", "stopped", "cut off"):
+                for fault in faults:
                     twice = 0
                     for first in range(0, options.trials, TOGETHER):
                         count = min(TOGETHER, options.trials - first)

@@ -17,6 +17,7 @@ use crate::error::WrongAnswer;
 use crate::load::{Job, Outcome, Stop};
 use crate::machine::{self, Memory, said};
 use crate::run::{self, RunConfig};
+use crate::samples::SampleFile;
 use crate::servers::{Programs, Servers, System};
 use crate::table::{At, Cell, Samples, compared, markdown, show};
 use crate::tree::fill;
@@ -57,6 +58,11 @@ pub(crate) struct CompareArgs {
     /// Seconds to measure per cell and round
     #[arg(long, value_parser = parse_seconds)]
     seconds: Option<f64>,
+    /// Also measure writes with 3 to 900 in flight, for a plot of latency against throughput
+    #[arg(long)]
+    curve: bool,
+    #[command(flatten)]
+    samples: SampleFile,
     #[command(flatten)]
     programs: Programs,
 }
@@ -76,7 +82,12 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     let systems = systems(args, servers)?;
     let mut cells = cells(servers);
     let is_asked = |row: &str| args.only.iter().any(|part| row.contains(part));
-    cells.retain(|cell| is_asked(&format!("{}, {}", cell.name, cell.shape())));
+    cells.retain(|cell| is_asked(&cell.title()));
+    if args.curve {
+        let curve = curve();
+        cells.retain(|cell| !curve.contains(cell));
+        cells.extend(curve);
+    }
 
     let has_memory = servers == 1 && !programs.etcd_api && is_asked("memory and start");
     ensure!(
@@ -119,10 +130,17 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         report += "Runs repeated because the servers did not serve throughout: ";
         report += &format!("{outages}.\n\n");
     }
+    for (cell, samples) in &cells {
+        for (system, runs) in samples {
+            for run in runs {
+                args.samples.add_run(*system, &cell.title(), run)?;
+            }
+        }
+    }
     report += &(compared(&cells, &systems) + "\n");
     if has_memory {
         let znodes = if args.short { 100_000 } else { 1_000_000 };
-        report += &(compare_memory(programs, &systems, znodes).await? + "\n");
+        report += &(compare_memory(args, &systems, znodes).await? + "\n");
     }
     Ok(report)
 }
@@ -303,8 +321,19 @@ pub(crate) fn cells(servers: usize) -> Vec<Cell> {
     cells.collect()
 }
 
+/// Writes at increasing concurrency. The clients divide evenly among three servers.
+fn curve() -> [Cell; 6] {
+    let loads = [(3, 1), (9, 1), (30, 1), (30, 3), (30, 10), (30, 30)];
+    loads.map(|(clients, outstanding)| Cell {
+        name: "set, 1 KiB",
+        run: RunConfig::new(Op::Set, clients, outstanding),
+        at: At::All,
+    })
+}
+
 /// What a tree costs, and how long a server needs to serve it again.
-async fn compare_memory(programs: &Programs, systems: &[System], znodes: u32) -> Result<String> {
+async fn compare_memory(args: &CompareArgs, systems: &[System], znodes: u32) -> Result<String> {
+    let programs = &args.programs;
     let mib = |memory: Memory| format!("{} ({})", memory.rss_kib >> 10, memory.rss_peak_kib >> 10);
     let mut rows = Vec::new();
     // The floor keeps no tree.
@@ -327,6 +356,16 @@ async fn compare_memory(programs: &Programs, systems: &[System], znodes: u32) ->
             servers.restart().await?;
             starts.push(format!("{:.0}", servers.ready_after.as_secs_f64() * 1e3));
         }
+        let figures = [
+            ("MiB after loading", (filled.memory.rss_kib >> 10) as f64),
+            (
+                "MiB after a restart",
+                (servers.memory()?.rss_kib >> 10) as f64,
+            ),
+            ("startup s", servers.ready_after.as_secs_f64()),
+        ];
+        args.samples
+            .add(*system, &format!("{znodes} znodes"), &figures)?;
         rows.push(vec![
             system.to_string(),
             format!("{:.1}", filled.elapsed.as_secs_f64()),

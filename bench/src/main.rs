@@ -22,6 +22,7 @@ mod machine;
 mod memory;
 mod probe;
 mod run;
+mod samples;
 mod servers;
 mod session;
 mod snapshots;

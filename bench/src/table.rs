@@ -30,6 +30,10 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
+    pub(crate) fn title(&self) -> String {
+        format!("{}, {}", self.name, self.shape())
+    }
+
     pub(crate) fn shape(&self) -> String {
         let (clients, outstanding) = (self.run.clients, self.run.outstanding);
         let load = match self.run.op {

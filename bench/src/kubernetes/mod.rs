@@ -22,6 +22,7 @@ use crate::compare::{heading, wait_until_quiet};
 use crate::error::WrongAnswer;
 use crate::etcd::channel::Channel;
 use crate::etcd::list::PAGE_KEYS;
+use crate::samples::SampleFile;
 use crate::servers::{Programs, Servers, System};
 use crate::table::{failure, markdown, percentile};
 use crate::{parse_positive_seconds, report_progress, snapshots};
@@ -55,6 +56,8 @@ pub(crate) struct KubernetesArgs {
     #[arg(long, value_delimiter = ',', value_parser = System::parse_with_etcd_api)]
     systems: Vec<System>,
     #[command(flatten)]
+    samples: SampleFile,
+    #[command(flatten)]
     programs: Programs,
 }
 
@@ -67,6 +70,15 @@ struct Step {
 impl Step {
     fn is_sustained(&self) -> bool {
         matches!(self.figures, Ok(figures) if figures.write_p99 < WRITE_P99_LIMIT)
+    }
+
+    fn samples(&self) -> [(&'static str, f64); 3] {
+        let of = |value: fn(&Figures) -> f64| self.figures.as_ref().map_or(f64::NAN, value);
+        [
+            ("write p99 ms", of(|it| it.write_p99.as_secs_f64() * 1e3)),
+            ("list s", of(|it| it.list.as_secs_f64())),
+            ("MiB", of(|it| it.memory_mib as f64)),
+        ]
     }
 
     fn row(&self, system: System, run: u32) -> Vec<String> {
@@ -162,6 +174,8 @@ async fn climb(args: &KubernetesArgs, mut servers: Servers, run: u32) -> Result<
         }
         let step = Step { nodes, figures };
         report_progress(&step.row(system, run).join(" | "));
+        args.samples
+            .add(system, &format!("{nodes} nodes"), &step.samples())?;
         let is_sustained = step.is_sustained();
         steps.push(step);
         if !is_sustained {

@@ -16,6 +16,7 @@ use crate::compare::{heading, measure_in_the_end, wait_until_quiet};
 use crate::load::Outcome;
 use crate::parse_positive_seconds;
 use crate::run::RunConfig;
+use crate::samples::SampleFile;
 use crate::servers::{Programs, Servers, System};
 use crate::table::{At, Cell, markdown, median};
 use crate::workload::{DATA_BYTES, Op, Shape};
@@ -35,12 +36,17 @@ pub(crate) struct ZonesArgs {
     /// Run only these systems, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     systems: Vec<System>,
+    /// Use only the ZooKeeper protocol; by default, both APIs are measured
+    #[arg(long, conflicts_with = "etcd_api")]
+    zookeeper_api: bool,
     /// Runs of each workload on each system
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Seconds to measure in each run
     #[arg(long, default_value_t = 1.0, value_parser = parse_positive_seconds)]
     seconds: f64,
+    #[command(flatten)]
+    samples: SampleFile,
     #[command(flatten)]
     programs: Programs,
 }
@@ -58,7 +64,7 @@ type Runs = BTreeMap<System, Vec<Run>>;
 /// Returns the report, in Markdown.
 pub(crate) async fn zones(args: &ZonesArgs) -> Result<String> {
     let mut cells = cells();
-    cells.retain(|cell| args.only.iter().any(|part| name(cell).contains(part)));
+    cells.retain(|cell| args.only.iter().any(|part| cell.title().contains(part)));
     ensure!(!cells.is_empty(), "no workload matches --only");
     let mut systems = vec![
         System::Zookeeper,
@@ -81,7 +87,7 @@ pub(crate) async fn zones(args: &ZonesArgs) -> Result<String> {
         ("ZooKeeper protocol", false, System::Etcd),
         ("etcd API", true, System::Zookeeper),
     ] {
-        if args.programs.etcd_api && !etcd_api {
+        if (args.programs.etcd_api && !etcd_api) || (args.zookeeper_api && etcd_api) {
             continue;
         }
         let mut programs = args.programs.with_etcd_api(etcd_api);
@@ -136,10 +142,6 @@ fn cells() -> Vec<Cell> {
     ]
 }
 
-fn name(cell: &Cell) -> String {
-    format!("{}, {}", cell.name, cell.shape())
-}
-
 async fn start_warm(programs: &Programs, system: System, cells: &[Cell]) -> Result<Servers> {
     let mut servers = Servers::start(programs, system, SERVERS).await?;
     if system == System::Zookeeper {
@@ -168,6 +170,8 @@ async fn measure_all(
                 let (begun, cpu_before) = (Instant::now(), delays::relay_cpu()?);
                 let outcome = measure_in_the_end(&mut all[turn], cell, span).await?;
                 let cpu = delays::relay_cpu()?.saturating_sub(cpu_before);
+                args.samples
+                    .add_run(all[turn].system, &cell.title(), &outcome)?;
                 runs.entry(all[turn].system).or_default().push(Run {
                     outcome,
                     delays: probe.medians()?,
@@ -205,7 +209,7 @@ fn table(cells: &[Cell], results: &[Runs]) -> String {
             let pairs = || quorate.into_iter().flatten().zip(runs);
             let over_bound = |run: &Run| Some(p50(run) / ms(bound(cell.at, run.delays)?));
             rows.push(vec![
-                name(cell),
+                cell.title(),
                 system.to_string(),
                 spread(runs.iter().map(rate), 0),
                 spread(runs.iter().map(p50), 2),
