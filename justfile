@@ -106,6 +106,14 @@ fuzz-all *arguments:
 release *kinds:
     packaging/release {{kinds}}
 
+# Measure all figures of docs/benchmarks.md and the README, and update them; needs root and a quiet machine
+benchmarks *arguments: zookeeper-jars
+    .ci/setup
+    sdk/check drivers
+    go mod download -C bench/free_lock
+    cargo build --locked --profile dist -p quorate-cli -p quorate-bench
+    PATH="$PWD/target/ci-python/bin:$PATH" python3 -m bench.report --etcd-tools "$(tests/compatibility/etcd/install-etcd v3.7.5)" --zookeeper-jars target/gray-zookeeper {{arguments}}
+
 # Run quorate-bench with the given arguments
 bench *arguments:
     cargo build --profile dist -p quorate-cli -p quorate-bench
@@ -124,6 +132,7 @@ zones *arguments: zookeeper-jars
 
 [private]
 zookeeper-jars:
+    rm -rf target/gray-zookeeper
     mvn -q -B -f bench/gray dependency:copy-dependencies -DoutputDirectory="$PWD/target/gray-zookeeper"
 
 # Test the client crate against ZooKeeper and Quorate: one server, three servers, and three with kills

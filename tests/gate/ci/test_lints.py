@@ -38,6 +38,7 @@ def test_scripts(run):
     run(f"{mypy} --exclude /test_ --exclude selftest tests/gate")
     run(f"{mypy} --explicit-package-bases tests/support/fixtures.py tests/support/product.py")
     run(f"{mypy} --explicit-package-bases tests/rehearsals/hosts/conftest.py")
+    run(f"{mypy} --explicit-package-bases bench/report/__main__.py")
     jars = ["curator-client", "curator-framework", "curator-recipes", "zookeeper", "zookeeper-jute"]
     run(
         # The jars' manifests name other jars that need not exist.
@@ -57,6 +58,7 @@ def test_workflows(run):
 
 def test_gate(run):
     run("python3 -m pytest tests/gate/selftest.py")
+    run("python3 -m pytest -p no:cacheprovider bench/report")
 
 
 def test_clippy(run):

@@ -1,0 +1,108 @@
+"""The parts of a run. Each starts its own servers, and writes its samples to one file."""
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from tests.support.product import ROOT, USER_ENVIRONMENT
+
+# Go and Maven need the user's caches, but no server may take its settings from the user's shell.
+ENVIRONMENT = {key: it for key, it in USER_ENVIRONMENT.items() if not key.startswith(("QUORATE_", "ETCD", "ZOO"))}
+OVERLAP_TRIALS = 100
+LANGUAGES = ["python", "go", "java"]
+SERVER_FAULTS = ["killed-leader", "frozen-leader"]
+
+
+@dataclass(frozen=True)
+class Setup:
+    quorate: Path
+    bench: Path
+    etcd_tools: Path
+    zookeeper_jars: Path
+    rounds: int
+
+    def programs(self) -> list[str | Path]:
+        return ["--quorate", self.quorate, "--zookeeper-classpath", self.zookeeper_jars / "*"]
+
+    def bench_flags(self, samples: Path) -> list[str | Path]:
+        return [*self.programs(), "--etcd", self.etcd_tools / "etcd", "--samples", samples]
+
+
+def run(*command: str | Path, **variables: str) -> str:
+    """Returns the standard output, and shows the progress on standard error."""
+    return subprocess.check_output(command, cwd=ROOT, env=ENVIRONMENT | variables, text=True)
+
+
+def only(*workloads: str) -> list[str]:
+    return [f"--only={it}" for it in workloads]
+
+
+def load(systems: list[str], setup: Setup, samples: Path) -> str:
+    rounds = ["--starts=1", f"--rounds={setup.rounds}", "--seconds=1"]
+    workloads = ["--curve", *only("set, 1 KiB, 1 x 1", "get, 1 KiB", "lock")]
+    return run(setup.bench, "compare-ensemble", *systems, *rounds, *workloads, *setup.bench_flags(samples))
+
+
+def zones(systems: list[str], setup: Setup, samples: Path) -> str:
+    flags = [f"--rounds={setup.rounds}", *only("at a follower", "set, 1 KiB, 30 x 10")]
+    return run("bench/zones/run", setup.bench, *systems, *flags, *setup.bench_flags(samples))
+
+
+def memory(setup: Setup, samples: Path) -> str:
+    flags = ["--systems=zookeeper,quorate", "--starts=0", *only("memory and start")]
+    return "".join(run(setup.bench, "compare", *flags, *setup.bench_flags(samples)) for _ in range(setup.rounds))
+
+
+def kubernetes(setup: Setup, samples: Path) -> str:
+    flags = ["--servers=3", f"--runs={setup.rounds}", "--seconds=10", "--nodes=5000"]
+    return run(setup.bench, "kubernetes", *flags, *setup.bench_flags(samples))
+
+
+def faults(arguments: list[str], setup: Setup, samples: Path) -> str:
+    flags = [f"--rounds={setup.rounds}", f"--etcd-tools={setup.etcd_tools}", f"--samples={samples}"]
+    return run(sys.executable, "bench/gray/run.py", *arguments, *flags, *setup.programs())
+
+
+def add(samples: Path, system: str, figure: str, value: int) -> None:
+    with samples.open("a") as file:
+        print(json.dumps({"system": system, "figure": figure, "value": value}), file=file)
+
+
+def overlaps(setup: Setup, samples: Path) -> str:
+    flags = [f"--quorate={setup.quorate}", f"--trials={OVERLAP_TRIALS}"]
+    report = run(sys.executable, "bench/locks/trial.py", *flags, "--fault=cut off")
+    for tool, count in re.findall(r"^(\w+) [Ll]ock +(\d+)$", report, re.MULTILINE):
+        add(samples, tool, "overlaps", int(count))
+    return report
+
+
+def holders(setup: Setup, samples: Path) -> str:
+    variables = {"QUORATE_BIN": str(setup.quorate), "PYTHONPATH": str(ROOT / "sdk/python/src")}
+    report = run(sys.executable, "sdk/conformance/availability.py", "--plain", *SERVER_FAULTS, *LANGUAGES, **variables)
+    # The first cell is the holder on the leader, which is the server that fails.
+    for lock, outcome in re.findall(r"^\| \w+, (current|plain) \| ([^|]+) \|", report, re.MULTILINE):
+        add(samples, lock, "stopped", int(outcome != "kept"))
+    return report
+
+
+ZOOKEEPER, ETCD = ["--systems=zookeeper,quorate"], ["--etcd-api"]
+SLOW_FAULTS = ["leader-silent", "disks-failover", "large-packets", "cut-follower", "hung-disk"]
+# Each part returns its program's own report.
+PARTS: dict[str, Callable[[Setup, Path], str]] = {
+    "load-zookeeper": partial(load, ZOOKEEPER),
+    "load-etcd": partial(load, ETCD),
+    "zones-zookeeper": partial(zones, [*ZOOKEEPER, "--zookeeper-api"]),
+    "zones-etcd": partial(zones, ETCD),
+    # Another ensemble's startup would show in a pause of milliseconds.
+    "kill": partial(faults, ["leader-killed", "--jobs=1"]),
+    "faults": partial(faults, SLOW_FAULTS),
+    "overlaps": overlaps,
+    "holders": holders,
+    "memory": memory,
+    "kubernetes": kubernetes,
+}
