@@ -22,7 +22,7 @@ def distances(rounds: list[list[float]]) -> list[list[float]]:
 
 def draw(run: Run, file: Path) -> None:
     figure = Figure(figsize=(8, 4.2), layout="constrained")
-    axes = figure.add_subplot(xscale="log", yscale="log", xlabel="Writes per second", ylabel="p99 latency (ms)")
+    axes = figure.add_subplot(xlabel="Writes per second", ylabel="p99 latency (ms)")
     for title, api, system in COLUMNS:
         samples = run[f"load-{api}"]
         rates, latencies = (
@@ -38,6 +38,7 @@ def draw(run: Run, file: Path) -> None:
             elinewidth=0.6,
             label=title,
         )
+    axes.set(xscale="log", yscale="log")
     for axis in [axes.xaxis, axes.yaxis]:
         axis.set_major_locator(LogLocator(subs=[1, 2, 5]))
         axis.set_major_formatter(StrMethodFormatter("{x:,g}"))
