@@ -223,7 +223,8 @@ const ENSEMBLE: &str = "EnsembleAuthenticationProvider";
 pub(super) fn provider(entry: &Entry) -> Checked {
     let class = entry.value.rsplit('.').next().unwrap_or_default();
     let others = ["DigestAuthenticationProvider", "IPAuthenticationProvider"];
-    match [SASL, X509, ENSEMBLE].contains(&class) || others.contains(&class) {
+    let is_known = [SASL, X509, ENSEMBLE].contains(&class) || others.contains(&class);
+    match is_known || entry.value.is_empty() {
         true => Ok((Value::Text(class.to_owned()), None)),
         false => idle(
             "custom Java authentication providers are not supported, so no client is rejected that only this class would reject",

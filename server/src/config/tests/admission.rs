@@ -39,6 +39,7 @@ fn a_custom_provider_for_certificates_is_rejected_only_where_they_are_verified()
     ] {
         has(only(&files.warnings()), "authProvider.");
     }
+    with_tls("authProvider.x509=").config();
     with_tls("authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider")
         .config();
 }
