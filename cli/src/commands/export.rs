@@ -36,10 +36,10 @@ const UNFINISHED: &str = "zookeeper-export.tmp";
 #[command(mut_arg("DIR", |dir| dir.help("Data directory, or the zoo.cfg that names it; with --format jsonl, also a \
     backup file or an archive directory")), after_help = "Examples:\n  \
     quorate export zoo.cfg\n  \
-    quorate export /var/lib/quorate --to /var/lib/zookeeper\n  \
+    quorate export /var/lib/quorate --to /tmp/standalone-copy\n  \
     quorate export zoo.cfg --format jsonl --path /app | diff yesterday.jsonl -\n  \
     quorate export zoo.cfg --format jsonl --path etcd:/app/ --at '1h ago'\n\n\
-    To roll back to ZooKeeper, stop all servers, then export each server's data as root, which gives the new \
+    To roll back to ZooKeeper, stop all servers, then export each server's data as root and without --to, which gives the new \
     version-2 the owner of the previous one, or else of the directory. \
     Start ZooKeeper with the same zoo.cfg; clients resume their sessions. The previous contents of version-2 are kept \
     next to it. Running 'quorate serve zoo.cfg' later migrates the data again, including everything ZooKeeper has \
