@@ -846,4 +846,19 @@ mod tests {
         assert_eq!((mark.taken_upto, mark.first_new), (None, Zxid(0x100)));
         assert!(!mark.is_checked);
     }
+
+    #[test]
+    fn the_export_marks_of_all_releases_are_read() {
+        let end = "in version-2. While this file is here, it does not begin with what is old there. Only files of \
+                   ZooKeeper's are new from 0x800108\n";
+        let (until_0_4_0, since_0_5_0) = ("had", "had until 0x107");
+        for (had, own_last) in [(until_0_4_0, None), (since_0_5_0, Some(Zxid(0x107)))] {
+            let dir = tempfile::tempdir().unwrap();
+            let text = format!("ZooKeeper was given back what Quorate {had}, {end}");
+            fs::write(dir.path().join(MARK), text).unwrap();
+            let mark = read_mark(dir.path()).unwrap().unwrap();
+            assert!(mark.is_given_back);
+            assert_eq!((mark.own_last, mark.first_new), (own_last, Zxid(0x80_0108)));
+        }
+    }
 }
