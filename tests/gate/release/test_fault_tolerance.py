@@ -83,5 +83,6 @@ def test_memory_life(run, binary):
 @pytest.mark.optimized
 @pytest.mark.alone
 def test_cgroup_v2(run, binary):
-    runner = f"target.'cfg(unix)'.runner='{TARGET.parent}/tests/support/on-cgroup-v2'"
+    # Cargo refuses two matching runners, so this has the key of the one in .cargo/config.toml.
+    runner = f"""target.'cfg(target_os = "linux")'.runner='{TARGET.parent}/tests/support/on-cgroup-v2'"""
     run(f"{CARGO_TEST} --test end_to_end --config", runner, "--", "--ignored", "--nocapture", "memory::cgroup_v2::")
