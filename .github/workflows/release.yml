@@ -53,7 +53,7 @@ jobs:
         if: runner.arch != 'X64'
         run: |
           .ci/smoke target/dist/quorate
-          packaging/try-name-services target/aarch64-unknown-linux-gnu/dist/quorate
+          packaging/try-name-services target/packaging/static/quorate
           packaging/try-image target/release-files/*-image.tar
           packaging/try-embedded target/release-files "${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4
