@@ -28,8 +28,11 @@ use crate::{crowd, etcd, free_lock, lock, parse_seconds, report_progress};
 const QUIET_SPAN: Duration = Duration::from_millis(100);
 const QUIET_TICK: Duration = Duration::from_millis(10);
 const QUIET_PATIENCE: Duration = Duration::from_secs(5);
-/// Of each system, before the first cell.
-const FIRST_WARMUP_MIN: Duration = Duration::from_secs(4);
+/// The warm-up of ZooKeeper, for each of its servers. On two cores, its rates triple after the first ten seconds of load.
+const JVM_WARMUP: Duration = Duration::from_secs(50);
+const JVM_WARMUP_SHORT: Duration = Duration::from_secs(4);
+/// A JVM compiles again when it meets a new operation, so the warm-up repeats all of them.
+const JVM_WARMUP_PASSES: usize = 5;
 /// A server may use the time for a snapshot.
 const PAUSE_BEFORE_RESTART: Duration = Duration::from_secs(3);
 /// With more requests under way etcd refuses some, or lets them time out.
@@ -104,10 +107,12 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     // Every operation, with many clients: a JVM compiles first what is measured later.
     let mut warm = cells.clone();
     warm.retain(|(cell, _)| cell.run.clients > 1);
-    let warmup = match systems.contains(&System::Zookeeper) {
-        true => FIRST_WARMUP_MIN.max(10 * span) / u32::try_from(warm.len().max(1))?,
-        false => span,
+    let jvm_warmup = match args.short {
+        true => JVM_WARMUP_SHORT,
+        false => JVM_WARMUP,
     };
+    let jvm_runs = u32::try_from(JVM_WARMUP_PASSES * warm.len().max(1))?;
+    let jvm_span = jvm_warmup * u32::try_from(servers)? / jvm_runs;
     let mut outages = 0;
     for start in 1..=starts {
         report_progress(&format!("start {start} of {starts}"));
@@ -116,7 +121,12 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
             all.push(Servers::start(programs, *system, servers).await?);
             report_progress(&format!("{system} runs"));
         }
-        run_matrix(&mut all, &mut warm, warmup).await?;
+        for jvm in all.iter_mut().filter(|it| it.system == System::Zookeeper) {
+            for _ in 0..JVM_WARMUP_PASSES {
+                run_matrix(std::slice::from_mut(jvm), &mut warm, jvm_span).await?;
+            }
+        }
+        run_matrix(&mut all, &mut warm, span).await?;
         for _ in 0..rounds {
             run_matrix(&mut all, &mut cells, span).await?;
             all.reverse();
