@@ -29,7 +29,7 @@ const QUIET_SPAN: Duration = Duration::from_millis(100);
 const QUIET_TICK: Duration = Duration::from_millis(10);
 const QUIET_PATIENCE: Duration = Duration::from_secs(5);
 /// The warm-up of ZooKeeper, for each of its servers. On two cores, its rates triple after the first ten seconds of load.
-const JVM_WARMUP: Duration = Duration::from_secs(50);
+pub(crate) const JVM_WARMUP: Duration = Duration::from_secs(50);
 const JVM_WARMUP_SHORT: Duration = Duration::from_secs(4);
 /// A JVM compiles again when it meets a new operation, so the warm-up repeats all of them.
 const JVM_WARMUP_PASSES: usize = 5;
@@ -104,15 +104,12 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         &format!("{starts} fresh starts, each with {rounds} runs of {seconds:.2} s per cell.\n\n");
     let cells = cells.into_iter().map(|cell| (cell, Samples::new()));
     let mut cells: Vec<(Cell, Samples)> = cells.collect();
-    // Every operation, with many clients: a JVM compiles first what is measured later.
     let mut warm = cells.clone();
     warm.retain(|(cell, _)| cell.run.clients > 1);
     let jvm_warmup = match args.short {
         true => JVM_WARMUP_SHORT,
         false => JVM_WARMUP,
     };
-    let jvm_runs = u32::try_from(JVM_WARMUP_PASSES * warm.len().max(1))?;
-    let jvm_span = jvm_warmup * u32::try_from(servers)? / jvm_runs;
     let mut outages = 0;
     for start in 1..=starts {
         report_progress(&format!("start {start} of {starts}"));
@@ -122,9 +119,7 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
             report_progress(&format!("{system} runs"));
         }
         for jvm in all.iter_mut().filter(|it| it.system == System::Zookeeper) {
-            for _ in 0..JVM_WARMUP_PASSES {
-                run_matrix(std::slice::from_mut(jvm), &mut warm, jvm_span).await?;
-            }
+            warm_up_jvms(jvm, warm.iter().map(|(cell, _)| cell), jvm_warmup).await?;
         }
         run_matrix(&mut all, &mut warm, span).await?;
         for _ in 0..rounds {
@@ -153,6 +148,20 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
         report += &(compare_memory(args, &systems, znodes).await? + "\n");
     }
     Ok(report)
+}
+
+/// Runs the cells in turn for `per_server` times the number of servers, whose compilers share the cores.
+pub(crate) async fn warm_up_jvms<'a>(
+    servers: &mut Servers,
+    cells: impl Iterator<Item = &'a Cell> + Clone,
+    per_server: Duration,
+) -> Result<()> {
+    let runs = JVM_WARMUP_PASSES * cells.clone().count();
+    let total = per_server * u32::try_from(servers.addresses.len())?;
+    for cell in cells.cycle().take(runs) {
+        measure_in_the_end(servers, cell, total / u32::try_from(runs)?).await?;
+    }
+    Ok(())
 }
 
 /// The installed systems among those that `--systems` names, or among all. Fails if there are none.

@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 
 use self::delays::{Delays, Probe};
-use crate::compare::{heading, measure_in_the_end, wait_until_quiet};
+use crate::compare::{JVM_WARMUP, heading, measure_in_the_end, wait_until_quiet, warm_up_jvms};
 use crate::load::Outcome;
 use crate::parse_positive_seconds;
 use crate::run::RunConfig;
@@ -25,8 +25,6 @@ const SERVERS: usize = 3;
 /// Long enough for the previous holder to queue again, so that the release finds an idle log.
 const HOLD: Duration = Duration::from_millis(10);
 const WARMUP: Duration = Duration::from_millis(400);
-/// A JVM is slow until it has compiled the write path.
-const JVM_WARMUP: Duration = Duration::from_secs(8);
 
 #[derive(Args, Debug)]
 pub(crate) struct ZonesArgs {
@@ -145,7 +143,11 @@ fn cells() -> Vec<Cell> {
 async fn start_warm(programs: &Programs, system: System, cells: &[Cell]) -> Result<Servers> {
     let mut servers = Servers::start(programs, system, SERVERS).await?;
     if system == System::Zookeeper {
-        measure_in_the_end(&mut servers, &writes(30, 10, At::All), JVM_WARMUP).await?;
+        let busy = [
+            writes(30, 10, At::All),
+            cell("lock", Op::Lock, 10, 1, At::All),
+        ];
+        warm_up_jvms(&mut servers, busy.iter(), JVM_WARMUP).await?;
     }
     for cell in cells {
         measure_in_the_end(&mut servers, cell, WARMUP).await?;
