@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+import artifacts
 import builds
 from commands import ROOT, CommandFailed, Runner, excerpt, interrupt_on_signals
 from methods import FAILED_SEEDS, INCONCLUSIVE, METHODS, ONLY_LATE, Method, block_releases, failed_seeds
@@ -78,6 +79,14 @@ def attempt(run: Runner, method: Method, seconds: int, figures: Path) -> tuple[f
     return time.monotonic() - begun, outcome
 
 
+def server(run: Runner) -> Path:
+    """Returns the release's binary if it was built from these sources, and otherwise builds one."""
+    try:
+        return artifacts.verify() / "bin/quorate"
+    except (FileNotFoundError, artifacts.Unusable):
+        return builds.optimized_binary(run)
+
+
 def take_turn(name: str, seconds: int, directory: Path) -> Turn:
     method, path = METHODS[name], directory / f"{name}-{time.time_ns()}.log"
     print(f"{name}: {path.relative_to(ROOT)}", flush=True)
@@ -86,7 +95,7 @@ def take_turn(name: str, seconds: int, directory: Path) -> Turn:
         try:
             method.build(run)
             if method.needs_server:
-                run.environment["QUORATE_BIN"] = str(builds.optimized_binary(run))
+                run.environment["QUORATE_BIN"] = str(server(run))
         except CommandFailed as error:
             sys.exit(f"{excerpt(path)}\ncannot build {name}: {error}")
         return Turn(name, *attempt(run, method, seconds, directory / "figures.jsonl"), path.name)

@@ -171,6 +171,18 @@ def test_searches_add_up_until_the_code_changes(repository):
     repository.check(f"echo >>source && {COMMIT} && .ci/search bit-flips", passes=True, ran="bit_flips")
 
 
+def test_a_search_uses_the_binary_of_a_current_release(repository):
+    repository.script("target/ci-python/bin/go", "")
+    repository.script("target/linearizability/check", "exec tests/mock check")
+    search = ".ci/search --minutes 1e-9 linearizability"
+    built = f"check='test $QUORATE_BIN -ef target/dist/quorate' {search}"
+    repository.script("target/dist/quorate", "")
+    repository.check(built, passes=True, ran="check")
+    shipped = f"check='cmp $QUORATE_BIN target/quorate-1-*/bin/quorate' {search}"
+    repository.check(f"packaging/release && {shipped}", passes=True, ran="check")
+    repository.check(f"echo >>source && {built}", passes=True, ran="check")
+
+
 def test_the_hosted_workflow_runs_every_part():
     workflow = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())
     parts = {it.stem.removeprefix("test_") for it in GATE.glob("ci/test_*.py")}
