@@ -94,7 +94,7 @@ impl Vitals {
 
 /// One server's report about its memory. The field names are part of the peer protocol.
 ///
-/// It has sizes that the data may reach, and not the free memory, so it stays true while further writes are applied.
+/// It has sizes that the data may reach, and not the free memory, so it stays useful while further writes are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct MemoryReport {
@@ -105,7 +105,10 @@ pub(crate) struct MemoryReport {
     /// It is itself close to the point at which it would stop applying.
     pub(crate) is_short: bool,
     pub(crate) has_stopped: bool,
-    /// While it writes a snapshot: the bytes that may still change meanwhile. Release 0.4.0 lacks this field and the next.
+    /// The size of the data at the time of the measurement. Release 0.4.0 lacks this field and the following ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) data_size: Option<i64>,
+    /// While it writes a snapshot: the bytes that may still change meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) changes: Option<i64>,
     /// While it has stopped: the size of the data in a snapshot with which it could resume.
@@ -122,6 +125,7 @@ impl Default for MemoryReport {
             coordination_max: i64::MAX,
             is_short: false,
             has_stopped: false,
+            data_size: None,
             changes: None,
             loadable_max: None,
         }

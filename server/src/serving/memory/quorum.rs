@@ -1,7 +1,9 @@
 //! What the memory of a server's peers means for it. Synchronous, without I/O or clocks.
 //!
-//! Every server applies every write, so growth needs room on a quorum of the voters. A silent voter counts with two thirds of
-//! what it last reported, because it has not measured the allocator's overhead for the data since. One that has never responded counts as the smallest of the other peers.
+//! Every server applies every write, so growth needs room on a quorum of the voters. A voter has not measured the allocator's
+//! overhead for the data that was added after its report, so that data counts one and a half times. A silent voter may have missed
+//! the replacement of all data, and counts with two thirds of what it last reported. One that has never responded counts as the
+//! smallest of the other peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,16 +25,46 @@ impl MemoryReport {
             coordination_max: size_max(own.coordination),
             is_short: has_stopped || own.operations < 0,
             has_stopped,
+            data_size: Some(data_size),
             changes: Some(own.changes).filter(|_| has_view && !has_stopped),
             loadable_max: (has_stopped && !has_view)
                 .then(|| data_size.saturating_add(own.capacity)),
         }
     }
 
+    /// Returns `data_max`, less the overhead of the part of `data_size` that the server has not measured.
+    fn data_max_at(&self, data_size: i64) -> i64 {
+        let unmeasured = data_size.saturating_sub(self.data_size.unwrap_or(data_size));
+        self.data_max.saturating_sub(unmeasured.max(0) / 2)
+    }
+
     /// Returns false if the server has stopped, or will before it reaches `data_size`, which even its whole reserve cannot hold.
     fn can_apply(&self, data_size: i64) -> bool {
         let half_reserve = self.coordination_max.saturating_sub(self.data_max);
         !self.has_stopped && self.coordination_max.saturating_add(half_reserve) >= data_size
+    }
+}
+
+impl PeerMemory {
+    /// Returns the part of a `reported` size that can be relied on.
+    fn reliable(&self, reported: i64) -> i64 {
+        match self.is_recent {
+            true => reported,
+            false => reported.min(reported / 3 * 2),
+        }
+    }
+
+    fn data_max(&self, data_size: i64) -> i64 {
+        let reliable = self.reliable(self.report.data_max);
+        reliable.min(self.report.data_max_at(data_size))
+    }
+
+    fn capacity_max(&self) -> i64 {
+        self.reliable(self.report.capacity_max)
+    }
+
+    fn coordination_max(&self) -> i64 {
+        self.reliable(self.report.coordination_max)
     }
 }
 
@@ -56,16 +88,8 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
     }
 
     /// Returns the largest size that a quorum can hold, with this server as one that can, or without it.
-    fn size_max(&self, of: fn(&MemoryReport) -> i64, with_own: bool) -> Option<i64> {
-        let reported = |voter: &u64| {
-            let known = self.reports.get(voter)?;
-            let size = of(&known.report);
-            Some(if known.is_recent {
-                size
-            } else {
-                size.min(size / 3 * 2)
-            })
-        };
+    fn size_max(&self, of: &dyn Fn(&PeerMemory) -> i64, with_own: bool) -> Option<i64> {
+        let reported = |voter: &u64| self.reports.get(voter).map(of);
         let smallest = self.voters.iter().filter_map(reported).min();
         let size_of = |voter: &u64| reported(voter).or(smallest).unwrap_or(i64::MAX);
         let fits = |size: &i64| {
@@ -84,13 +108,13 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
     /// Returns the headroom that this server shares with a quorum.
     pub(super) fn limit(&self, own: Headroom, data_size: i64, rationed: i64) -> Headroom {
         // Nothing fits only if this server knows no voters yet.
-        let room = |of| {
+        let room = |of: &dyn Fn(&PeerMemory) -> i64| {
             self.size_max(of, true)
                 .unwrap_or(i64::MAX)
                 .saturating_sub(data_size)
         };
         // The writes of peers with room fill this server in any case. Its clients keep their allowances until it stops.
-        let of_peers = self.size_max(|it| it.coordination_max, false);
+        let of_peers = self.size_max(&PeerMemory::coordination_max, false);
         let of_peers = of_peers.map_or(i64::MIN, |it| it.saturating_sub(data_size));
         let of_peers = of_peers.min(rationed - 1);
         // Stopped servers still complete a quorum, so locks need room only on all that apply.
@@ -99,19 +123,19 @@ impl<Q: Fn(&BTreeSet<u64>) -> bool> Peers<Q> {
         let of_all = of_all.unwrap_or(i64::MAX).saturating_sub(data_size);
         // A single voter is waited for, because it would otherwise stop applying during a routine snapshot. That does not hold for
         // one that is full, and much smaller than a quorum.
-        let capacity = own.capacity.min(room(|it| it.capacity_max));
+        let capacity = own.capacity.min(room(&PeerMemory::capacity_max));
         let is_outgrown =
             |it: &MemoryReport| it.capacity_max < data_size && capacity > it.capacity_max / 4;
         let changes = self.all_recent().filter(|it| !is_outgrown(it));
         let changes = changes.filter_map(|it| it.changes);
         Headroom {
             changes: changes.fold(own.changes, i64::min),
-            data: own.data.min(room(|it| it.data_max)),
+            data: own.data.min(room(&|it| it.data_max(data_size))),
             capacity,
             watches: own.watches.max(of_peers),
             coordination: own
                 .coordination
-                .min(room(|it| it.coordination_max).max(of_all))
+                .min(room(&PeerMemory::coordination_max).max(of_all))
                 .max(of_peers),
             ..own
         }
@@ -186,7 +210,7 @@ mod tests {
         let room = |reports: &[_], size| peers(reports).limit(own, size, 0).data;
         assert_eq!(room(&[], 100), 500);
         assert_eq!(room(&[peer(10), peer(30)], 100), 30);
-        assert_eq!(room(&[peer(10), peer(30)], 140), -10, "a stale report");
+        assert_eq!(room(&[peer(10), peer(30)], 140), -30, "a stale report");
         assert_eq!(room(&[peer(-5), peer(900)], 100), 500);
         assert_eq!(room(&[peer(-5), fell_silent(peer(-5))], 100), -5);
         assert_eq!(room(&[peer(-5), fell_silent(peer(900))], 100), 500);
@@ -198,6 +222,26 @@ mod tests {
         assert_eq!(room(&[peer(1), peer(2), peer(3), SILENT], 100), 2);
         assert!(room(&[stopped(), peer(-5)], 100) < 0);
         assert!(room(&[stopped(), stopped()], 0) < 0);
+    }
+
+    #[test]
+    fn a_voter_that_has_just_failed_or_lags_does_not_let_a_quorum_overfill_its_peer() {
+        let limit = |reports: &[_], size| peers(reports).limit(Headroom::UNLIMITED, size, 0);
+        let full = Headroom {
+            data: 0,
+            ..Headroom::UNLIMITED
+        };
+        let full = recent(MemoryReport::new(full, 900, false));
+        // At the size 100, it reported room up to 1,000.
+        let behind = peer(900);
+        assert_eq!(limit(&[behind, full], 900).data, 0);
+        assert_eq!(limit(&[behind, stopped()], 700).data, 0);
+        assert_eq!(limit(&[behind, stopped()], 100).data, 900);
+        assert_eq!(limit(&[behind, stopped()], 40).data, 960, "after deletes");
+        assert_eq!(limit(&[behind, stopped()], 900).coordination, 150);
+        let mut earlier_release = behind.unwrap();
+        earlier_release.report.data_size = None;
+        assert_eq!(limit(&[Some(earlier_release), full], 900).data, 100);
     }
 
     #[test]
@@ -267,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_report_keeps_its_field_names_and_lacks_nothing_that_it_omits() {
-        let json = r#"{"data_max":107,"capacity_max":127,"coordination_max":157,"is_short":false,"has_stopped":false}"#;
+        let json = r#"{"data_max":107,"capacity_max":127,"coordination_max":157,"is_short":false,"has_stopped":false,"data_size":100}"#;
         assert_eq!(
             serde_json::to_string(&peer(7).unwrap().report).unwrap(),
             json
