@@ -1,7 +1,7 @@
 //! What the memory of a server's peers means for it. Synchronous, without I/O or clocks.
 //!
 //! Every server applies every write, so growth needs room on a quorum of the voters. A voter has not measured the allocator's
-//! overhead for the data that was added after its report, so that data counts one and a half times. A silent voter may have missed
+//! overhead for the growth since its report, which therefore counts one and a half times. A silent voter may have missed
 //! the replacement of all data, and counts with two thirds of what it last reported. One that has never responded counts as the
 //! smallest of the other peers.
 
@@ -32,7 +32,7 @@ impl MemoryReport {
         }
     }
 
-    /// Returns `data_max`, less the overhead of the part of `data_size` that the server has not measured.
+    /// Returns `data_max`, less an estimated overhead of one half for the part of `data_size` that the server has not measured.
     fn data_max_at(&self, data_size: i64) -> i64 {
         let unmeasured = data_size.saturating_sub(self.data_size.unwrap_or(data_size));
         self.data_max.saturating_sub(unmeasured.max(0) / 2)
