@@ -284,7 +284,9 @@ impl Backstop {
 
     /// The bytes that may be written before writes are refused or delayed.
     pub(super) fn growth_headroom(&self) -> i64 {
-        let unrationed = self.changes.load(Relaxed) - self.rationed.load(Relaxed);
+        // `changes` can be a peer's value.
+        let changes = self.changes.load(Relaxed);
+        let unrationed = changes.saturating_sub(self.rationed.load(Relaxed));
         self.data.load(Relaxed).min(unrationed)
     }
 
@@ -360,6 +362,17 @@ mod tests {
             [1 << 20, 1 << 20, 0, 0].map(restores),
             [true, false, true, false]
         );
+    }
+
+    #[test]
+    fn the_lowest_headroom_that_a_peer_can_report_does_not_overflow() {
+        let backstop = Backstop::default();
+        let headroom = Headroom {
+            changes: i64::MIN,
+            ..Headroom::UNLIMITED
+        };
+        backstop.set(headroom, 1);
+        assert_eq!(backstop.growth_headroom(), i64::MIN);
     }
 
     /// Growth is refused, and `left` bytes remain, of which the last megabyte is rationed.
