@@ -106,8 +106,7 @@ pub(crate) struct MemoryReport {
     pub(crate) is_short: bool,
     pub(crate) has_stopped: bool,
     /// The size of the data at the time of the measurement. Release 0.4.0 lacks this field and the following ones.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) data_size: Option<i64>,
+    pub(crate) data_size: i64,
     /// While it writes a snapshot: the bytes that may still change meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) changes: Option<i64>,
@@ -125,7 +124,7 @@ impl Default for MemoryReport {
             coordination_max: i64::MAX,
             is_short: false,
             has_stopped: false,
-            data_size: None,
+            data_size: i64::MAX,
             changes: None,
             loadable_max: None,
         }

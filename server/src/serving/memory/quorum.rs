@@ -25,7 +25,7 @@ impl MemoryReport {
             coordination_max: size_max(own.coordination),
             is_short: has_stopped || own.operations < 0,
             has_stopped,
-            data_size: Some(data_size),
+            data_size,
             changes: Some(own.changes).filter(|_| has_view && !has_stopped),
             loadable_max: (has_stopped && !has_view)
                 .then(|| data_size.saturating_add(own.capacity)),
@@ -34,7 +34,7 @@ impl MemoryReport {
 
     /// Returns `data_max`, less an estimated overhead of one half for the part of `data_size` that the server has not measured.
     fn data_max_at(&self, data_size: i64) -> i64 {
-        let unmeasured = data_size.saturating_sub(self.data_size.unwrap_or(data_size));
+        let unmeasured = data_size.saturating_sub(self.data_size);
         self.data_max.saturating_sub(unmeasured.max(0) / 2)
     }
 
@@ -239,9 +239,8 @@ mod tests {
         assert_eq!(limit(&[behind, stopped()], 100).data, 900);
         assert_eq!(limit(&[behind, stopped()], 40).data, 960, "after deletes");
         assert_eq!(limit(&[behind, stopped()], 900).coordination, 150);
-        let mut earlier_release = behind.unwrap();
-        earlier_release.report.data_size = None;
-        assert_eq!(limit(&[Some(earlier_release), full], 900).data, 100);
+        let earlier_release = recent(serde_json::from_str(r#"{"data_max":1000}"#).unwrap());
+        assert_eq!(limit(&[earlier_release, full], 900).data, 100);
     }
 
     #[test]
