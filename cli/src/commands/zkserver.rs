@@ -163,6 +163,13 @@ impl Place {
             let folder = config.data_dir.display();
             failure!(DataDirectory: "{folder}: {error}")
         })?;
+        if let Some(directory) = pid_file.parent() {
+            fs::create_dir_all(directory).map_err(|error| {
+                say!(std: "FAILED TO WRITE PID");
+                let directory = directory.display();
+                failure!(Other: "cannot create {directory}: {error}: create it, or set ZOOPIDFILE to another path")
+            })?;
+        }
         let mut server = self.process(&output)?;
         let mut server = server
             .spawn()

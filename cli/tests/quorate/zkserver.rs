@@ -213,6 +213,27 @@ fn stop_ends_apache_zookeeper_with_either_main_class() {
     }
 }
 
+/// A directory under `/run` is missing after every reboot.
+#[test]
+fn start_creates_the_directory_of_the_pid_file() {
+    for name in ["run/zookeeper/pid", "pid"] {
+        let installed = Installed::new();
+        let run = |verb: &str| {
+            let mut command = installed.command(&[verb]);
+            command
+                .current_dir(installed.folder.path())
+                .env("ZOOPIDFILE", name);
+            command.output().expect("the script runs")
+        };
+        let started = run("start");
+        let has_pid_file = installed.path(name).is_file();
+        let stopped = run("stop");
+        assert!(said(&started, 0).contains("STARTED"));
+        assert!(has_pid_file, "{name}");
+        assert!(said(&stopped, 0).contains("STOPPED"));
+    }
+}
+
 /// After a power cut the file is still there, and its number may be anybody's.
 #[test]
 fn a_pid_file_that_names_another_process_is_in_nobodys_way() {
