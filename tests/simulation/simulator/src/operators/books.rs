@@ -376,6 +376,15 @@ impl Inner {
         later.find(|it| wanted.is_the_same(self.entries[*it]) && self.is_before(before, *it))
     }
 
+    /// The entry that a new one with this zxid follows, in a history that continues from `before`. The snapshot that a
+    /// server starts from is not observed, and that server can be the first to apply the next entry.
+    fn predecessor(&self, before: usize, zxid: i64) -> usize {
+        let mut later = before..self.entries.len();
+        let found =
+            later.rfind(|it| self.entries[*it].zxid + 1 == zxid && self.is_before(before, *it));
+        found.unwrap_or(before)
+    }
+
     /// Whether a client was told of anything that is in the history of `left` and not in that of `now`, and
     /// that the operator has not given up.
     fn leaves_anything(&self, left: usize, now: usize) -> bool {
@@ -544,6 +553,7 @@ impl Witness for OnDisk {
                 .find(held, wanted)
                 .or_else(|before| inner.find_after(before, wanted).ok_or(before)),
         };
+        let known = known.map_err(|before| inner.predecessor(before, zxid.0));
         let count = inner.entries.len();
         let now = known.unwrap_or_else(|before| inner.follow(Entry { before, ..wanted }, digest));
         if inner.digests[now] != digest {

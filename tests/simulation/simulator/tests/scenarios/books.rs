@@ -139,3 +139,40 @@ async fn a_restored_server_that_starts_from_a_peers_snapshot_is_in_the_peers_his
     Program::on(&books, 2).apply([LATER + 2]);
     assert_eq!(books.held(1), books.held(2));
 }
+
+#[tokio::test]
+async fn a_server_that_starts_from_a_peers_snapshot_may_be_the_first_to_apply_the_next_entry() {
+    for is_restored in [false, true] {
+        let books = three_entries();
+        if is_restored {
+            books.copy(books.held(1), 2);
+        }
+        let mut peer = Program::on(&books, 1);
+        peer.apply(LATER..LATER + 3);
+        Program::on(&books, 2).apply([LATER + 3]);
+        peer.apply([LATER + 3]);
+        assert_eq!(books.held(1), books.held(2), "restored: {is_restored}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_starts_from_a_peers_snapshot_and_diverges_is_noticed() {
+    let books = three_entries();
+    let acknowledge = |server, zxid| {
+        books.acknowledge(Acknowledged {
+            client: 1,
+            site: 0,
+            change: Change::Create,
+            path: path(zxid),
+            server,
+            at_ms: 0,
+        });
+    };
+    let (mut peer, mut late) = (Program::on(&books, 1), Program::on(&books, 2));
+    late.apply([FIRST + 3, FIRST + 4]);
+    peer.apply([LATER]);
+    acknowledge(2, FIRST + 3);
+    acknowledge(1, LATER);
+    acknowledge(2, FIRST + 4);
+    assert_eq!(books.judge(1).len(), 1);
+}
