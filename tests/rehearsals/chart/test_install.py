@@ -7,6 +7,8 @@ from .release import CHART, INSTALL, guide
 
 # The exit code of `quorate` if a server does not respond.
 UNAVAILABLE = 8
+# The exit code of `quorate bootstrap` if the server already has data.
+HAS_DATA = 7
 
 
 def test_reinstalling_over_retained_volumes_keeps_the_ensemble(release):
@@ -50,9 +52,12 @@ def test_scaling_while_the_only_server_is_unreachable_bootstraps_nothing(release
 
 def test_pods_without_data_can_be_bootstrapped_by_hand(release):
     release.run(f"{INSTALL.command('helm install')} --set bootstrap.enabled=false,persistence.enabled=false")
-    for pod in release.pods():
-        release.run(INSTALL.inline("quorate bootstrap"), POD=pod.name)
+    bootstrap = INSTALL.inline("quorate bootstrap")
+    *majority, last = release.pods()
+    for pod in majority:
+        release.run(bootstrap, POD=pod.name)
     release.settle()
+    release.run(f"{bootstrap}; test $? = {HAS_DATA}", POD=last.name)
     release.create("new")
     release.expect("new")
 
