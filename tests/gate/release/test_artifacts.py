@@ -169,7 +169,8 @@ def test_install(run, commit, tmp_path):
     # A package has no profiles. With those of the workspace, both installations share their compiled dependencies.
     settings = [MANIFEST[MANIFEST.index("\n[profile.") :], "[patch.crates-io]"]
     for package in builds.TARGET.glob("package/*.crate"):
-        run("tar --extract --directory", tmp_path, "--file", package)
+        # Packaged files have a fixed, old time, so Cargo would reuse the build script's output from an earlier commit.
+        run("tar --extract --touch --directory", tmp_path, "--file", package)
         if (name := package.stem.removesuffix(f"-{VERSION}")) != "quorate-cli":
             settings.append(f'{name} = {{ path = "{tmp_path / package.stem}" }}')
     config, cli = tmp_path / "packages.toml", tmp_path / f"quorate-cli-{VERSION}"
