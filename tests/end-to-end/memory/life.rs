@@ -118,6 +118,8 @@ struct Life {
     watchers: Vec<Connection>,
     holder: Option<quorate_tests::client::Session>,
     locks_taken: usize,
+    /// The size of deleted etcd keys, which stay in the history until a compaction.
+    history_bytes: usize,
     /// The server that has a lower limit than its peers.
     squeezed: Option<u64>,
 }
@@ -144,7 +146,8 @@ impl Life {
 
     fn stored_bytes(&self) -> usize {
         let of_team = |team: &Team| team.entries.len() * (team.value_bytes + ENTRY_BYTES);
-        self.teams.iter().map(of_team).sum::<usize>() + self.locks_taken * LOCK_BYTES
+        let live = self.teams.iter().map(of_team).sum::<usize>();
+        live + self.history_bytes + self.locks_taken * LOCK_BYTES
     }
 
     /// Creates or deletes entries of a team, and repeats that after a lost connection. Returns false if memory was refused.
@@ -284,6 +287,7 @@ impl Life {
                 .runtime
                 .block_on(compact(self.scene.etcd(writer.id)))
         });
+        self.history_bytes = 0;
     }
 
     fn take_many_locks(&mut self) {
@@ -325,7 +329,7 @@ impl Life {
 
     /// Only beyond the guide's size may the command keep declining for lack of memory. It must never stop halfway, or be killed.
     fn undo(&mut self, route: Route) {
-        let (mut writer, is_small) = (self.writer(), self.stored_bytes() <= GUIDE_BYTES);
+        let mut writer = self.writer();
         let teams = (0..self.teams.len()).filter(|it| !self.teams[*it].entries.is_empty());
         let Some(&index) = Vec::from_iter(teams).choose(&mut self.random) else {
             return;
@@ -334,6 +338,10 @@ impl Life {
         entries.shuffle(&mut self.random);
         let kept = entries.len() * self.random.random_range(50..100) / 100;
         let (id, scene, team) = (writer.id, &self.scene, &self.teams[index]);
+        if team.uses_etcd {
+            self.history_bytes += (team.entries.len() - kept) * (team.value_bytes + ENTRY_BYTES);
+        }
+        let is_small = self.stored_bytes() <= GUIDE_BYTES;
         let moment = scene.next_zxid(id);
         for numbers in team.entries[kept..].chunks(128) {
             assert!(self.write(&mut writer, team, numbers, false));
@@ -555,6 +563,7 @@ fn no_server_is_killed_and_locks_always_work() {
             watchers: Vec::new(),
             holder: None,
             locks_taken: 0,
+            history_bytes: 0,
             squeezed: None,
         };
         let _ending = Ending(&is_over);
