@@ -166,11 +166,13 @@ def test_install(run, commit, tmp_path):
     """Installs from a git URL and from the packaged crates, which are patched in because no registry has them."""
     shutil.rmtree(builds.TARGET / "package", ignore_errors=True)
     builds.crates(run)
+    # Cargo would take the crates of an earlier commit for current, from either source.
+    for fingerprint in builds.TARGET.glob("install/debug/.fingerprint/quorate-*"):
+        shutil.rmtree(fingerprint)
     # A package has no profiles. With those of the workspace, both installations share their compiled dependencies.
     settings = [MANIFEST[MANIFEST.index("\n[profile.") :], "[patch.crates-io]"]
     for package in builds.TARGET.glob("package/*.crate"):
-        # Packaged files have a fixed, old time, so Cargo would reuse the build script's output from an earlier commit.
-        run("tar --extract --touch --directory", tmp_path, "--file", package)
+        run("tar --extract --directory", tmp_path, "--file", package)
         if (name := package.stem.removesuffix(f"-{VERSION}")) != "quorate-cli":
             settings.append(f'{name} = {{ path = "{tmp_path / package.stem}" }}')
     config, cli = tmp_path / "packages.toml", tmp_path / f"quorate-cli-{VERSION}"
