@@ -8,7 +8,7 @@ from pathlib import Path
 from commands import ROOT, Runner, Word
 
 # Each release with product code of its own, oldest first.
-RELEASES = ["a3b6c78", "c3bb978", "24363aa", "571055c", "0534144", "10d5b73", "ecd5ad7"]
+RELEASES = ["a3b6c78", "c3bb978", "24363aa", "571055c", "0534144", "10d5b73", "ecd5ad7", "677ecb6"]
 LAST_RELEASE = RELEASES[-1]
 
 TARGET = ROOT / "target"

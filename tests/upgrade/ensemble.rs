@@ -5,7 +5,9 @@ use std::path::PathBuf;
 
 use quorate_tests::http;
 use quorate_tests::scene::play;
-use quorate_tests::server::{has_etcd_and_extensions, is_first_release, raises_counters};
+use quorate_tests::server::{
+    has_etcd_and_extensions, is_first_release, raises_counters, starts_with_extended_writes,
+};
 use quorate_tests::this_test::until;
 
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
@@ -167,7 +169,6 @@ fn until_offered(ensemble: &Ensemble, id: u64) {
 #[ignore = "CI tier: needs a released binary"]
 fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_that_is_away() {
     let mut ensemble = ensemble(3);
-    // An ensemble that this release creates starts with extended writes.
     for id in [1, 2] {
         ensemble.launch(id).program = Some(released());
         ensemble.spawn(id).unwrap();
@@ -179,7 +180,10 @@ fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_tha
         ensemble.spawn(id).unwrap();
         ensemble.wait_until_all_serve().unwrap();
     }
-    assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
+    match starts_with_extended_writes(&released()).unwrap() {
+        true => until_offered(&ensemble, 1),
+        false => assert_eq!(recursive_delete(&ensemble, 1), (false, -6)),
+    }
     ensemble.spawn(3).unwrap();
     all_serve(&mut ensemble, &[]);
     until_offered(&ensemble, 1);

@@ -111,3 +111,9 @@ pub fn raises_counters(binary: &Path) -> io::Result<bool> {
     let version = crate::process::succeed(isolated(binary).arg("--version"))?.stdout;
     Ok(!version.starts_with("quorate 0.1.") && !version.starts_with("quorate 0.2."))
 }
+
+/// Returns true if an ensemble that this Quorate creates has extended writes from the start, as since release 0.5.0.
+pub fn starts_with_extended_writes(binary: &Path) -> io::Result<bool> {
+    let version = crate::process::succeed(isolated(binary).arg("--version"))?.stdout;
+    Ok(!(1..5).any(|minor| version.starts_with(&format!("quorate 0.{minor}."))))
+}
