@@ -243,34 +243,6 @@ pub(super) fn hold_locks(
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
-fn scattered_deletes_make_room_for_values_of_other_sizes_also_after_a_restart() {
-    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
-    let mut session = scene.session(1);
-    // Each flood leaves every page with a survivor.
-    for (parent, value_bytes) in [("/a", 2_000), ("/b", 7_000), ("/c", 60_000)] {
-        let count = flood(&mut session, parent, value_bytes);
-        assert!(count * value_bytes > GUIDE_BYTES, "{parent}: {count}");
-        scene.take_locks(1);
-        let old: Vec<usize> = (0..count).filter(|n| n % 8 != 0).collect();
-        for numbers in old.chunks(1_000) {
-            let delete = |n| MultiOp::Delete(delete_record(&format!("{parent}{n}"), -1));
-            assert_eq!(
-                commit(&mut session, numbers.iter().map(delete).collect()).unwrap(),
-                0
-            );
-        }
-        if parent == "/b" {
-            scene.restart(1);
-            session = scene.session(1);
-        }
-        scene.until_metric(1, "quorate_memory_headroom_bytes", |bytes| {
-            bytes > GUIDE_BYTES * 5 / 4
-        });
-    }
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
 fn a_full_server_with_many_locks_restarts_and_indexes_them_when_there_is_room() {
     let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
     let mut holder = scene.session(1);

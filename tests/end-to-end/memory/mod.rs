@@ -5,6 +5,7 @@ mod catch_up;
 mod cgroup_v2;
 mod charges;
 mod contained;
+mod fragmentation;
 mod life;
 mod operations;
 mod probe;

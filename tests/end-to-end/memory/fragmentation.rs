@@ -1,0 +1,80 @@
+//! The memory of scattered deletes is reused for values of other sizes.
+
+use quorate_tests::client::delete_record;
+use quorate_tests::this_test::until;
+
+use super::contained::{
+    Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, commit, flood, store,
+};
+use super::*;
+
+/// The headroom that deletes must restore: half of the limit, less the reserve. A server that uses no more than half of its
+/// limit does not defragment until writes need the memory.
+const RESTORED_BYTES: usize = LIMIT_BYTES / 2 - LIMIT_BYTES / 5;
+/// More than fits beside the gaps that a server may keep.
+const REFILLED_BYTES: usize = 100 * MIB;
+
+/// Fills server 1 until it refuses a write beyond [`REFILLED_BYTES`]. Returns how many znodes were created.
+fn refill(session: &mut Connection, parent: &str, value_bytes: usize) -> usize {
+    let mut count = flood(session, parent, value_bytes);
+    assert!(count * value_bytes > GUIDE_BYTES, "{parent}: {count}");
+    // Writes can outrun the defragmentation.
+    until(|| {
+        loop {
+            match store(session, parent, count, value_bytes) {
+                0 => count += batch_len(value_bytes),
+                REFUSED if count * value_bytes > REFILLED_BYTES => return Ok(count),
+                code => return Err(format!("{parent}: error {code} after {count} znodes")),
+            }
+        }
+    })
+}
+
+/// Keeps one znode in eight, which leaves every page with a survivor.
+fn delete_scattered(session: &mut Connection, parent: &str, count: usize) {
+    let numbers = Vec::from_iter((0..count).filter(|n| n % 8 != 0));
+    for numbers in numbers.chunks(1_000) {
+        let delete = |n| MultiOp::Delete(delete_record(&format!("{parent}{n}"), -1));
+        let deleted = commit(session, numbers.iter().map(delete).collect());
+        assert_eq!(deleted.unwrap(), 0);
+    }
+}
+
+fn until_headroom_is_restored(scene: &Contained) {
+    scene.until_metric(1, "quorate_memory_headroom_bytes", |bytes| {
+        bytes >= RESTORED_BYTES
+    });
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn scattered_deletes_make_room_for_values_of_other_sizes_also_after_a_restart() {
+    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut session = scene.session(1);
+    for (parent, value_bytes) in [("/a", 2_000), ("/b", 7_000), ("/c", 60_000)] {
+        let count = refill(&mut session, parent, value_bytes);
+        scene.take_locks(1);
+        delete_scattered(&mut session, parent, count);
+        if parent == "/b" {
+            scene.restart(1);
+            session = scene.session(1);
+        }
+        until_headroom_is_restored(&scene);
+    }
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn gaps_just_below_half_of_the_limit_are_reclaimed_when_writes_need_them() {
+    // A snapshot's buffers would take the server beyond half of its limit.
+    let scene = Contained::start(&[LIMIT_BYTES], &[("snapSizeLimitInKb", "0")]);
+    let (mut session, pid) = (scene.session(1), scene.ensemble.pid(1).unwrap());
+    let mut count = 0;
+    while memory_of(pid, "RssAnon") < LIMIT_BYTES / 2 - MIB {
+        assert_eq!(store(&mut session, "/small", count, 7_000), 0);
+        count += batch_len(7_000);
+    }
+    delete_scattered(&mut session, "/small", count);
+    until_headroom_is_restored(&scene);
+    refill(&mut session, "/large", 60_000);
+}
