@@ -109,7 +109,7 @@ impl Place {
     fn find(folder: Option<PathBuf>, file: Option<OsString>) -> Self {
         let is_container = folder.is_none();
         let folder = folder.unwrap_or_else(|| "/conf".into());
-        let file = file.or_else(|| env::var_os("ZOOCFG"));
+        let file = file.or_else(|| nonempty_variable("ZOOCFG"));
         let path = folder.join(file.clone().unwrap_or_else(|| "zoo.cfg".into()));
         let path = match &file {
             // As it was written: relative to the working directory.
@@ -357,8 +357,13 @@ fn ask(address: SocketAddr, question: &str) -> io::Result<String> {
     Ok(answer)
 }
 
+/// ZooKeeper's script treats an empty variable as unset.
+fn nonempty_variable(name: &str) -> Option<OsString> {
+    env::var_os(name).filter(|value| !value.is_empty())
+}
+
 fn pid_file(config: &Config) -> PathBuf {
-    let named = env::var_os("ZOOPIDFILE").map(PathBuf::from);
+    let named = nonempty_variable("ZOOPIDFILE").map(PathBuf::from);
     named.unwrap_or_else(|| config.data_dir.join("zookeeper_server.pid"))
 }
 
@@ -385,11 +390,14 @@ fn running(pid_file: &Path, zoo_cfg: Option<&Path>) -> Option<Pid> {
     let command = String::from_utf8_lossy(&command);
     let program = Path::new(command.split('\0').next()?).file_name()?;
     let mut arguments = command.split('\0').skip(1);
-    let serves_zoo_cfg = matches!(arguments.next(), Some("serve" | "container"))
+    let verb = arguments.clone().next();
+    // The same program also runs clients, and this script's other commands.
+    let serves = matches!(verb, Some("serve" | "container" | "etcd" | "dev"))
+        || arguments.clone().any(|it| it == "start-foreground");
+    let serves_zoo_cfg = matches!(verb, Some("serve" | "container"))
         && arguments.any(|argument| Some(Path::new(argument)) == zoo_cfg);
     let is_server = serves_zoo_cfg
-        || program == SERVER_NAME
-        || program == SCRIPT
+        || serves && (program == SERVER_NAME || program == SCRIPT)
         // Apache ZooKeeper, before the first start of this one.
         || command.contains("QuorumPeerMain")
         || command.contains("ZooKeeperServerMain");

@@ -246,6 +246,69 @@ fn a_pid_file_that_names_another_process_is_in_nobodys_way() {
     assert!(said(&installed.run(&["start"]), 0).contains("STARTED"));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_pid_file_that_names_a_client_or_the_script_itself_is_stale() {
+    let installed = Installed::new();
+    fs::create_dir(installed.path("data")).expect("a directory");
+    let pid_file = installed.path("data/zookeeper_server.pid");
+    // The client waits for a server that never responds.
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = silent.local_addr().expect("an address").to_string();
+    let mut client = isolated(env!("CARGO_BIN_EXE_quorate"))
+        .args(["get", "/serve", "--server", &address, "--timeout", "10m"])
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("the client starts");
+    let _connection = silent.accept().expect("the client connects");
+    let outputs = ["stop", "start"].map(|verb| {
+        fs::write(&pid_file, client.id().to_string()).expect("a file");
+        installed.run(&[verb])
+    });
+    let has_exited = client.try_wait().expect("the client is a child").is_some();
+    client.kill().expect("the client is a child");
+    client.wait().expect("the client exits");
+    assert!(!has_exited, "stop ended the client");
+    assert!(said(&outputs[1], 0).contains("STARTED"));
+    said(&installed.run(&["stop"]), 0);
+
+    // A container's processes get the same IDs after each restart.
+    let script = r#"echo $$ >"$ZOOPIDFILE" && exec "$0" stop"#;
+    let stopped = isolated("sh")
+        .args(["-c", script, text(&installed.path("zkServer.sh"))])
+        .env("ZOOCFGDIR", installed.folder.path())
+        .env("ZOOPIDFILE", &pid_file)
+        .output();
+    said(&stopped.expect("the script runs"), 0);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn stop_ends_a_server_that_runs_in_the_foreground() {
+    let installed = Installed::new();
+    let mut command = installed.command(&["start-foreground"]);
+    let mut server = command.stderr(Stdio::null()).spawn().expect("it starts");
+    until("it serves", || installed.run(&["status"]).status.success());
+    let pid_file = installed.path("data/zookeeper_server.pid");
+    fs::write(pid_file, server.id().to_string()).expect("a file");
+    let stopped = installed.run(&["stop"]);
+    let status = installed.run(&["status"]);
+    server.kill().expect("the server is a child");
+    server.wait().expect("the server exits");
+    said(&stopped, 0);
+    said(&status, 1);
+}
+
+#[test]
+fn empty_variables_select_the_default_configuration_and_pid_files() {
+    for name in ["ZOOCFG", "ZOOPIDFILE"] {
+        let installed = Installed::new();
+        let started = installed.command(&["start"]).env(name, "").output();
+        said(&started.expect("the script runs"), 0);
+        assert!(installed.path("data/zookeeper_server.pid").is_file());
+    }
+}
+
 #[test]
 fn a_server_that_ends_at_once_has_failed_to_start_and_says_why() {
     let installed = Installed::new();
