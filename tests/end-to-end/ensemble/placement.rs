@@ -121,6 +121,37 @@ fn health_reports_which_zones_may_be_lost_and_status_shows_the_delays() {
 }
 
 #[test]
+fn status_shows_no_lag_for_a_member_that_the_leader_has_never_reached() {
+    let Some(mut ensemble) = with_admin_ports(3) else {
+        return;
+    };
+    // Without its client port, only the leader can report on a member.
+    let lines = ensemble.member_lines(&ensemble.ids()).into_iter();
+    let lines = Vec::from_iter(lines.map(|it| it.split(';').next().unwrap().to_owned()));
+    for id in ensemble.ids() {
+        ensemble.set_lines(id, Some([lines.clone(), ensemble.port_lines(id)].concat()));
+    }
+    ensemble.start().unwrap();
+    for id in ensemble.ids() {
+        ensemble.kill(id);
+    }
+    for id in [1, 2] {
+        ensemble.spawn(id).unwrap();
+    }
+    let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
+    let leader = ensemble.address(leader).to_string();
+    let rows: Value = until(|| {
+        let mut command = isolated(quorate_binary().unwrap());
+        command.args(["status", "-o", "json", "--server", &leader]);
+        let output = run(command, "", PATIENCE).unwrap().stdout;
+        let rows = serde_json::from_str(&output).ok();
+        let is_complete = |it: &Value| it[0]["lag"].is_number() && it[2]["role"] == "down";
+        rows.filter(is_complete).ok_or(output)
+    });
+    assert_eq!([&rows[2]["zxid"], &rows[2]["lag"]], [&Value::Null; 2]);
+}
+
+#[test]
 #[ignore = "CI tier: needs strace"]
 fn health_does_not_count_a_voter_whose_disk_has_stalled() {
     let Some(mut ensemble) = with_admin_ports(3) else {

@@ -146,8 +146,11 @@ fn line(survey: &Survey, server: &Server, leader: Option<i64>, data_agree: Optio
             line.note = Some(why.clone());
             if let Some(state) = survey.vouched(server) {
                 state.role().clone_into(&mut line.role);
-                line.zxid = (state.zxid != 0).then_some(Hex(state.zxid));
-                line.lag = survey.leader().map(|it| lag(it.zxid, state.zxid, true));
+                // The leader reports 0 until the member has acknowledged an entry.
+                let zxid = Some(state.zxid).filter(|it| *it != 0);
+                line.zxid = zxid.map(Hex);
+                let known = survey.leader().zip(zxid);
+                line.lag = known.map(|(leader, zxid)| lag(leader.zxid, zxid, true));
                 line.note = Some(format!("as reported by the leader: {why}"));
             } else if !server.is_askable() {
                 "unknown".clone_into(&mut line.role);
