@@ -24,7 +24,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use super::container;
 use super::serve::Serve;
 use crate::print;
-use crate::{Exit, Failure, OrFail as _, jvm_flags, logging};
+use crate::{Exit, Failure, OrFail as _, jvm_flags, logging, online};
 
 /// As long as the original looks whether the server has stayed.
 const START_LOOK: Duration = Duration::from_secs(1);
@@ -387,21 +387,38 @@ fn lock_holder(pid_file: &Path, data_dir: &Path) -> Option<i32> {
 fn running(pid_file: &Path, zoo_cfg: Option<&Path>) -> Option<Pid> {
     let pid = read_pid(pid_file)?;
     let command = crate::platform::command_line(pid)?;
-    let command = String::from_utf8_lossy(&command);
-    let program = Path::new(command.split('\0').next()?).file_name()?;
-    let mut arguments = command.split('\0').skip(1);
-    let verb = arguments.clone().next();
-    // The same program also runs clients, and this script's other commands.
-    let serves = matches!(verb, Some("serve" | "container" | "etcd" | "dev"))
-        || arguments.clone().any(|it| it == "start-foreground");
-    let serves_zoo_cfg = matches!(verb, Some("serve" | "container"))
-        && arguments.any(|argument| Some(Path::new(argument)) == zoo_cfg);
-    let is_server = serves_zoo_cfg
-        || serves && (program == SERVER_NAME || program == SCRIPT)
+    Pid::from_raw(pid).filter(|_| is_server(&String::from_utf8_lossy(&command), zoo_cfg))
+}
+
+/// Splits a command line into the program and its arguments.
+///
+/// Linux ends each word with NUL. Elsewhere, the program is followed by NUL and all words, separated by spaces.
+fn split_command(command: &str) -> Vec<OsString> {
+    let (program, rest) = command.split_once('\0').unwrap_or((command, ""));
+    let arguments = match rest.strip_suffix('\0') {
+        Some(rest) => Vec::from_iter(rest.split('\0')),
+        None => Vec::from_iter(rest.trim_start_matches(program).split(' ').skip(1)),
+    };
+    let words = [program].into_iter().chain(arguments);
+    words.map(OsString::from).collect()
+}
+
+/// Returns true if `command` runs a server. The same program also runs clients, and this script's other commands.
+fn is_server(command: &str, zoo_cfg: Option<&Path>) -> bool {
+    let words = online::flags_behind_the_verb(split_command(command));
+    let has = |word: &Path| words.iter().any(|it| Path::new(it) == word);
+    let program = words.first().and_then(|it| Path::new(it).file_name());
+    let program = program.and_then(|it| it.to_str());
+    match (program, words.get(1).and_then(|it| it.to_str())) {
+        (Some(SERVER_NAME | SCRIPT), Some("serve" | "container" | "etcd" | "dev")) => true,
+        (Some(SERVER_NAME), Some("zkserver")) | (Some(SCRIPT), _) => {
+            has(Path::new("start-foreground"))
+        }
+        (Some(SERVER_NAME), _) => false,
+        (_, Some("serve" | "container")) => zoo_cfg.is_some_and(has),
         // Apache ZooKeeper, before the first start of this one.
-        || command.contains("QuorumPeerMain")
-        || command.contains("ZooKeeperServerMain");
-    Pid::from_raw(pid).filter(|_| is_server)
+        _ => command.contains("QuorumPeerMain") || command.contains("ZooKeeperServerMain"),
+    }
 }
 
 /// Files that root makes in another user's folder are closed to that user's server.
@@ -435,4 +452,35 @@ fn last_words(output: &Path) -> Option<String> {
         .rev()
         .find(|line| line.starts_with("quorate: "))?;
     Some(said.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Path, is_server};
+
+    #[test]
+    fn only_commands_that_serve_are_servers_in_the_formats_of_linux_and_ps() {
+        for (program, arguments, expected) in [
+            ("/opt/my apps/quorate", "container /conf/zoo.cfg", true),
+            ("quorate", "--server 1=zk1:2888:3888 serve other.cfg", true),
+            ("quorate", "etcd --name a", true),
+            ("quorate", "zkserver start-foreground", true),
+            ("zkServer.sh", "--config /conf start-foreground", true),
+            ("quorate-1.2.3", "serve /conf/zoo.cfg", true),
+            ("java", "-Xmx1g org.apache.QuorumPeerMain zoo.cfg", true),
+            ("quorate-1.2.3", "serve other.cfg", false),
+            ("quorate", "zkserver start", false),
+            ("zkServer.sh", "stop", false),
+            ("quorate", "--server zk1 lock /a -- quorate serve", false),
+            ("quorate", "lock /a -- zkServer.sh start-foreground", false),
+            ("quorate", "lock /a -- java QuorumPeerMain", false),
+        ] {
+            let on_linux = format!("{program}\0{}\0", arguments.replace(' ', "\0"));
+            for command in [on_linux, format!("{program}\0{program} {arguments}")] {
+                let found = is_server(&command, Some(Path::new("/conf/zoo.cfg")));
+                assert_eq!(found, expected, "{command:?}");
+            }
+        }
+        assert!(!is_server("", None), "a process that is exiting");
+    }
 }

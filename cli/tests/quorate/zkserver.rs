@@ -260,7 +260,8 @@ fn a_pid_file_that_names_a_client_or_the_script_itself_is_stale() {
         .stderr(Stdio::null())
         .spawn()
         .expect("the client starts");
-    let _connection = silent.accept().expect("the client connects");
+    silent.set_nonblocking(true).expect("a socket");
+    until("the client connects", || silent.accept().is_ok());
     let outputs = ["stop", "start"].map(|verb| {
         fs::write(&pid_file, client.id().to_string()).expect("a file");
         installed.run(&[verb])
