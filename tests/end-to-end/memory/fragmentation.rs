@@ -61,6 +61,7 @@ fn scattered_deletes_make_room_for_values_of_other_sizes_also_after_a_restart() 
         }
         until_headroom_is_restored(&scene);
     }
+    refill(&mut session, "/d", 20_000);
 }
 
 #[test]
