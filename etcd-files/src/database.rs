@@ -114,10 +114,12 @@ pub(crate) fn supported_minor(path: &Path, version: &[u8]) -> Result<u32, Error>
     }
 }
 
-fn is_run_by_older_etcd(bolt: &Reader) -> Result<bool, Error> {
-    let cluster = bolt.bucket(CLUSTER)?;
-    let version = cluster.get(&b"clusterVersion"[..]);
-    Ok(version.is_some_and(|it| it.starts_with(b"3.4.") || it.starts_with(b"3.5.")))
+/// Returns true if etcd 3.4 or 3.5 has run on the database, or if etcd 3.4 has restored it, which stores no members there.
+fn is_of_older_etcd(bolt: &Reader) -> Result<bool, Error> {
+    Ok(match bolt.bucket(CLUSTER)?.get(&b"clusterVersion"[..]) {
+        Some(version) => version.starts_with(b"3.4.") || version.starts_with(b"3.5."),
+        None => bolt.bucket(MEMBERS)?.is_empty(),
+    })
 }
 
 fn number(bolt: &Reader, value: Option<&Bytes>) -> Result<Option<u64>, Error> {
@@ -134,7 +136,7 @@ impl Database {
         let minor = version.map(|it| supported_minor(path, it)).transpose()?;
         // etcd 3.4 and 3.5 keep the storage version of a snapshot from Quorate, but do not follow it.
         let minor = match minor {
-            Some(6) if is_run_by_older_etcd(&bolt)? => None,
+            Some(6) if is_of_older_etcd(&bolt)? => None,
             minor => minor,
         };
         let mut compacted = 0;

@@ -39,7 +39,6 @@ impl Files {
             AUTH,
             ROLES,
             USERS,
-            CLUSTER,
             KEYS,
             LEASES,
             MEMBERS,
@@ -50,7 +49,10 @@ impl Files {
             ("consistent_index".into(), index.to_be_bytes().into()),
             ("storageVersion".into(), version.into()),
         ];
-        buckets.push((META, meta));
+        // etcd sets the storage version from the cluster's.
+        let cluster = (!version.is_empty()).then(|| ("clusterVersion".into(), version.into()));
+        buckets.extend([(CLUSTER, Vec::from_iter(cluster)), (META, meta)]);
+        buckets.sort_by_key(|(name, _)| *name);
         let (mut writer, mut page, mut file) = (Writer::new(buckets), Vec::new(), Vec::new());
         while writer.next_page(&mut page) {
             file.append(&mut page);
@@ -392,11 +394,21 @@ fn membership_changes_that_etcd_rejects_have_no_effect() {
 
 #[test]
 fn a_storage_version_that_an_older_etcd_has_inherited_is_ignored() {
-    for (cluster, minor) in [("3.4.0", None), ("3.5.0", None), ("3.6.0", Some(6))] {
-        let record = |name: &str, value: &str| vec![(Vec::from(name), Vec::from(value))];
+    for (cluster, member, minor) in [
+        (Some("3.4.0"), None, None),
+        (Some("3.5.0"), Some("{}"), None),
+        (Some("3.6.0"), Some("{}"), Some(6)),
+        // Restored by etcd 3.4 or by a later release, and never started.
+        (None, None, None),
+        (None, Some("{}"), Some(6)),
+    ] {
+        let record = |name: &str, value: Option<&str>| {
+            Vec::from_iter(value.map(|value| (Vec::from(name), Vec::from(value))))
+        };
         let buckets = vec![
             (CLUSTER, record("clusterVersion", cluster)),
-            (META, record("storageVersion", "3.6.0")),
+            (MEMBERS, record("1", member)),
+            (META, record("storageVersion", Some("3.6.0"))),
         ];
         let (mut writer, mut page, mut bytes) = (Writer::new(buckets), Vec::new(), Vec::new());
         while writer.next_page(&mut page) {
@@ -405,6 +417,6 @@ fn a_storage_version_that_an_older_etcd_has_inherited_is_ignored() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, bytes).unwrap();
         let database = crate::database::Database::open(file.path(), file.reopen().unwrap());
-        assert_eq!(database.unwrap().minor, minor, "{cluster}");
+        assert_eq!(database.unwrap().minor, minor, "{cluster:?} {member:?}");
     }
 }

@@ -164,6 +164,15 @@ fn assert_survives_a_kill(from: &Release, to: &Release) {
     let state = open().unwrap().load().unwrap();
     let mut file = File::create(dir.path().join("exported.db")).unwrap();
     io::copy(&mut Snapshot::new(state.kv().unwrap().view()), &mut file).unwrap();
+    // A restored directory can be migrated before etcd has run on it.
+    let words = "snapshot restore exported.db --data-dir=unstarted";
+    succeed(to.command(to.offline_tool, words, dir.path()));
+    let unstarted = StoppedMember::open(&dir.path().join("unstarted")).unwrap();
+    let members = Vec::from_iter(unstarted.members().iter().map(|it| it.id));
+    assert_eq!(members, [unstarted.member_id()]);
+    let revision = unstarted.load().unwrap().kv().unwrap().revision();
+    assert_eq!(revision, expected["revision"]);
+
     let mut restored = to.start(dir.path(), "restored", Some("exported.db"));
     assert_eq!(contents(&as_root(&restored.gateway)), expected);
 
