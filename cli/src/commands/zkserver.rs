@@ -28,6 +28,8 @@ use crate::{Exit, Failure, OrFail as _, jvm_flags, logging, online};
 
 /// As long as the original looks whether the server has stayed.
 const START_LOOK: Duration = Duration::from_secs(1);
+/// Several times as long as another start takes.
+const START_LOCK_LIMIT: Duration = Duration::from_secs(10);
 /// Closing a log takes no longer, unless a disk hangs.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
@@ -152,6 +154,7 @@ impl Place {
         let pid_file = pid_file(&config);
         refuse_as_root(&config)?;
         print("Starting zookeeper ... ");
+        let _lock = lock_out_other_starts();
         let recognized =
             running(&pid_file, self.zoo_cfg.as_deref()).map(|pid| pid.as_raw_nonzero().get());
         if let Some(pid) = recognized.or_else(|| lock_holder(&pid_file, &config.data_dir)) {
@@ -441,6 +444,20 @@ fn output_file() -> Result<PathBuf, Failure> {
     let user = env::var("USER").unwrap_or_default();
     let host = crate::platform::host_name();
     Ok(folder.join(format!("zookeeper-{user}-server-{host}.out")))
+}
+
+/// Waits for another `start` with the same output file, which would replace or remove the PID file. After an error or
+/// [`START_LOCK_LIMIT`], the start continues without the lock.
+fn lock_out_other_starts() -> Option<fs::File> {
+    let path = output_file().ok()?;
+    let file = OpenOptions::new().append(true).create(true).open(path);
+    let (file, begun) = (file.ok()?, Instant::now());
+    while matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock))
+        && begun.elapsed() < START_LOCK_LIMIT
+    {
+        sleep(LOOK);
+    }
+    Some(file)
 }
 
 /// Why the server has ended.

@@ -252,7 +252,7 @@ fn a_pid_file_that_names_a_client_or_the_script_itself_is_stale() {
     let installed = Installed::new();
     fs::create_dir(installed.path("data")).expect("a directory");
     let pid_file = installed.path("data/zookeeper_server.pid");
-    // The client waits for a server that never responds.
+    // The client keeps reconnecting to a port that never responds.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = silent.local_addr().expect("an address").to_string();
     let mut client = isolated(env!("CARGO_BIN_EXE_quorate"))
@@ -298,6 +298,49 @@ fn stop_ends_a_server_that_runs_in_the_foreground() {
     server.wait().expect("the server exits");
     said(&stopped, 0);
     said(&status, 1);
+}
+
+#[test]
+fn concurrent_starts_leave_one_server_that_stop_finds() {
+    let installed = Installed::new();
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    let starts = [(); 4].map(|()| {
+        isolated("sh")
+            .args(["-c", r#"read -r line; exec "$0" start >/dev/null 2>&1"#])
+            .arg(installed.path("zkServer.sh"))
+            .env("ZOOCFGDIR", installed.folder.path())
+            .env("ZOO_LOG_DIR", installed.path("logs"))
+            .stdin(reader.try_clone().expect("a descriptor"))
+            .spawn()
+            .expect("the shell starts")
+    });
+    // Releases all shells together.
+    drop(writer);
+    let statuses = starts.map(|mut it| it.wait().expect("the script exits"));
+    until("it serves", || installed.run(&["status"]).status.success());
+    let pid = fs::read_to_string(installed.path("data/lock")).expect("a lock file");
+    said(&installed.run(&["stop"]), 0);
+    if installed.run(&["status"]).status.success() {
+        let pid = Pid::from_raw(pid.trim().parse().expect("a number"));
+        kill_process(pid.expect("a process ID"), Signal::KILL).expect("the server is running");
+        panic!("a server still serves after stop");
+    }
+    assert_eq!(statuses.iter().filter(|it| it.success()).count(), 1);
+}
+
+#[test]
+fn a_foreign_lock_on_the_output_file_prevents_no_start() {
+    let installed = Installed::new();
+    said(&installed.run(&["start"]), 0);
+    said(&installed.run(&["stop"]), 0);
+    let logs = fs::read_dir(installed.path("logs")).expect("a directory");
+    let open = |it: fs::DirEntry| fs::File::open(it.path()).expect("a file");
+    let files = Vec::from_iter(logs.flatten().map(open));
+    assert!(!files.is_empty());
+    for file in &files {
+        file.lock().expect("a lock");
+    }
+    said(&installed.run(&["start"]), 0);
 }
 
 #[test]
