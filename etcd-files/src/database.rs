@@ -114,7 +114,7 @@ pub(crate) fn supported_minor(path: &Path, version: &[u8]) -> Result<u32, Error>
     }
 }
 
-/// Returns true if etcd 3.4 or 3.5 has run on the database, or if etcd 3.4 has restored it, which stores no members there.
+/// Returns true if etcd 3.4 or 3.5 has run on the database, or etcd 3.4 has restored it. That restore puts no members into it.
 fn is_of_older_etcd(bolt: &Reader) -> Result<bool, Error> {
     Ok(match bolt.bucket(CLUSTER)?.get(&b"clusterVersion"[..]) {
         Some(version) => version.starts_with(b"3.4.") || version.starts_with(b"3.5."),
