@@ -28,7 +28,7 @@ use crate::{Exit, Failure, OrFail as _, jvm_flags, logging, online};
 
 /// As long as the original looks whether the server has stayed.
 const START_LOOK: Duration = Duration::from_secs(1);
-/// Several times as long as another start takes.
+/// How long `start` waits for a concurrent `start`, which takes about a second.
 const START_LOCK_LIMIT: Duration = Duration::from_secs(10);
 /// Closing a log takes no longer, unless a disk hangs.
 const STOP_LIMIT: Duration = Duration::from_secs(30);

@@ -152,16 +152,21 @@ fn start_renamed(installed: &Installed, zoo_cfg: &str) -> (Child, PathBuf) {
 }
 
 #[cfg(target_os = "linux")]
-#[test]
-fn stop_recognizes_a_server_by_its_configuration_file() {
-    let installed = Installed::new();
-    let (mut server, _) = start_renamed(&installed, text(&installed.path("zoo.cfg")));
+fn assert_stop_ends(installed: &Installed, mut server: Child) {
     let stopped = installed.run(&["stop"]);
     let status = installed.run(&["status"]);
     server.kill().expect("the server is a child");
     server.wait().expect("the server exits");
     said(&stopped, 0);
     said(&status, 1);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn stop_recognizes_a_server_by_its_configuration_file() {
+    let installed = Installed::new();
+    let (server, _) = start_renamed(&installed, text(&installed.path("zoo.cfg")));
+    assert_stop_ends(&installed, server);
 }
 
 #[test]
@@ -288,16 +293,11 @@ fn a_pid_file_that_names_a_client_or_the_script_itself_is_stale() {
 fn stop_ends_a_server_that_runs_in_the_foreground() {
     let installed = Installed::new();
     let mut command = installed.command(&["start-foreground"]);
-    let mut server = command.stderr(Stdio::null()).spawn().expect("it starts");
+    let server = command.stderr(Stdio::null()).spawn().expect("it starts");
     until("it serves", || installed.run(&["status"]).status.success());
     let pid_file = installed.path("data/zookeeper_server.pid");
     fs::write(pid_file, server.id().to_string()).expect("a file");
-    let stopped = installed.run(&["stop"]);
-    let status = installed.run(&["status"]);
-    server.kill().expect("the server is a child");
-    server.wait().expect("the server exits");
-    said(&stopped, 0);
-    said(&status, 1);
+    assert_stop_ends(&installed, server);
 }
 
 #[test]

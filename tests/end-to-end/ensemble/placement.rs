@@ -16,9 +16,14 @@ use crate::ensemble::health::{admin_address, with_admin_ports};
 
 /// Waits until the JSON output of `quorate VERB` is as expected.
 fn until_reported(ensemble: &Ensemble, verb: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
+    until_reported_by(&ensemble.connect_string(), verb, is_expected)
+}
+
+/// Like [`until_reported`], with only `servers` on the command line.
+fn until_reported_by(servers: &str, verb: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
     until(|| {
         let mut command = isolated(quorate_binary().unwrap());
-        command.args([verb, "-o", "json", "--server", &ensemble.connect_string()]);
+        command.args([verb, "-o", "json", "--server", servers]);
         let output = run(command, "", PATIENCE).unwrap().stdout;
         let report = serde_json::from_str(&output).ok();
         report.filter(&is_expected).ok_or(output)
@@ -121,7 +126,7 @@ fn health_reports_which_zones_may_be_lost_and_status_shows_the_delays() {
 }
 
 #[test]
-fn status_shows_no_lag_for_a_member_that_the_leader_has_never_reached() {
+fn status_reports_an_unknown_lag_for_a_member_that_the_leader_has_never_reached() {
     let Some(mut ensemble) = with_admin_ports(3) else {
         return;
     };
@@ -140,13 +145,8 @@ fn status_shows_no_lag_for_a_member_that_the_leader_has_never_reached() {
     }
     let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
     let leader = ensemble.address(leader).to_string();
-    let rows: Value = until(|| {
-        let mut command = isolated(quorate_binary().unwrap());
-        command.args(["status", "-o", "json", "--server", &leader]);
-        let output = run(command, "", PATIENCE).unwrap().stdout;
-        let rows = serde_json::from_str(&output).ok();
-        let is_complete = |it: &Value| it[0]["lag"].is_number() && it[2]["role"] == "down";
-        rows.filter(is_complete).ok_or(output)
+    let rows = until_reported_by(&leader, "status", |rows| {
+        rows[0]["lag"].is_number() && rows[2]["role"] == "down"
     });
     assert_eq!([&rows[2]["zxid"], &rows[2]["lag"]], [&Value::Null; 2]);
 }

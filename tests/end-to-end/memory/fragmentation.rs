@@ -1,11 +1,9 @@
 //! The memory of scattered deletes is reused for values of other sizes.
 
-use quorate_tests::client::delete_record;
 use quorate_tests::this_test::until;
 
-use super::contained::{
-    Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, commit, flood, store,
-};
+use super::contained::{Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, flood, store};
+use super::snapshots::delete_all;
 use super::*;
 
 /// The headroom that deletes must restore: half of the limit, less the reserve. A server that uses no more than half of its
@@ -32,12 +30,7 @@ fn refill(session: &mut Connection, parent: &str, value_bytes: usize) -> usize {
 
 /// Keeps one znode in eight, which leaves every page with a survivor.
 fn delete_scattered(session: &mut Connection, parent: &str, count: usize) {
-    let numbers = Vec::from_iter((0..count).filter(|n| n % 8 != 0));
-    for numbers in numbers.chunks(1_000) {
-        let delete = |n| MultiOp::Delete(delete_record(&format!("{parent}{n}"), -1));
-        let deleted = commit(session, numbers.iter().map(delete).collect());
-        assert_eq!(deleted.unwrap(), 0);
-    }
+    delete_all(session, parent, (0..count).filter(|n| n % 8 != 0));
 }
 
 fn until_headroom_is_restored(scene: &Contained) {

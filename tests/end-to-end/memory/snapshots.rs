@@ -25,7 +25,11 @@ pub(super) fn snapshots_of(ensemble: &Ensemble, id: u64) -> Vec<PathBuf> {
     paths
 }
 
-pub(super) fn delete_all(session: &mut Connection, parent: &str, numbers: Range<usize>) {
+pub(super) fn delete_all(
+    session: &mut Connection,
+    parent: &str,
+    numbers: impl Iterator<Item = usize>,
+) {
     for numbers in Vec::from_iter(numbers).chunks(1_000) {
         let delete = |n| MultiOp::Delete(delete_record(&format!("{parent}{n}"), -1));
         let deleted = commit(session, numbers.iter().map(delete).collect());
