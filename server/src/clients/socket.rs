@@ -145,7 +145,7 @@ impl ClientSockets {
 
     fn tls(&self, stream: Stream, plain: PlainClients) -> Stream {
         match &self.credentials {
-            Some(credentials) => stream.with_tls(credentials.acceptor(), plain),
+            Some(credentials) => stream.with_framed_tls(credentials.acceptor(), plain),
             None => stream,
         }
     }

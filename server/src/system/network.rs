@@ -254,6 +254,15 @@ impl Stream {
         }
     }
 
+    /// Like [`Stream::with_tls`], for ZooKeeper's clients, which need a TLS record for each frame.
+    #[must_use]
+    pub(crate) fn with_framed_tls(self, config: Arc<ServerConfig>, plain: PlainClients) -> Self {
+        match self {
+            Self::Tcp(tcp) => Self::Tls(Arc::new(TlsSocket::accepted(tcp, config, plain).framed())),
+            other => other,
+        }
+    }
+
     /// A connection that was made, once the other side has shown that it is `name`.
     ///
     /// # Errors

@@ -33,6 +33,7 @@ pub enum PlainClients {
 pub struct TlsSocket {
     tcp: TcpStream,
     state: Mutex<State>,
+    is_framed: bool,
 }
 
 enum State {
@@ -46,6 +47,8 @@ struct Session {
     tls: Connection,
     /// Bytes of the last write that were encrypted, and are not all with the system yet.
     unreported: usize,
+    /// On a framed connection, the bytes of the current frame that are not encrypted yet.
+    frame_left: usize,
 }
 
 impl fmt::Debug for TlsSocket {
@@ -60,7 +63,18 @@ impl TlsSocket {
         Self {
             tcp,
             state: Mutex::new(State::Undecided(config, plain)),
+            is_framed: false,
         }
+    }
+
+    /// Ends a TLS record with each length-prefixed frame that is written, as ZooKeeper does.
+    ///
+    /// kazoo and the C client read one frame each time their socket is readable. A second frame in the same record would stay
+    /// in their TLS library until more bytes arrive. Several records still share one system call.
+    #[must_use]
+    pub(super) fn framed(mut self) -> Self {
+        self.is_framed = true;
+        self
     }
 
     /// The client's side. Resolves when the handshake is done, as far as the client can tell.
@@ -77,6 +91,7 @@ impl TlsSocket {
         let socket = Self {
             tcp,
             state: Mutex::new(State::Encrypted(Box::new(Session::new(tls.into())))),
+            is_framed: false,
         };
         std::future::poll_fn(|context| match &mut *socket.state.lock() {
             State::Encrypted(session) => session.poll_handshake(&socket.tcp, context),
@@ -166,7 +181,9 @@ impl TlsSocket {
                     written => return Poll::Ready(written),
                 }
             },
-            State::Encrypted(session) => session.poll_write(&self.tcp, context, bytes),
+            State::Encrypted(session) => {
+                session.poll_write(&self.tcp, context, bytes, self.is_framed)
+            }
         }
     }
 
@@ -202,7 +219,11 @@ impl TlsSocket {
 
 impl Session {
     fn new(tls: Connection) -> Self {
-        Self { tls, unreported: 0 }
+        Self {
+            tls,
+            unreported: 0,
+            frame_left: 0,
+        }
     }
 
     fn poll_handshake(
@@ -294,13 +315,38 @@ impl Session {
         tcp: &TcpStream,
         context: &mut Context<'_>,
         bytes: &[u8],
+        is_framed: bool,
     ) -> Poll<io::Result<usize>> {
         if self.unreported == 0 {
             ready!(self.poll_flush(tcp, context))?;
-            self.unreported = self.tls.writer().write(bytes)?;
+            self.unreported = match is_framed {
+                true => self.encrypt_frames(bytes)?,
+                false => self.tls.writer().write(bytes)?,
+            };
         }
         ready!(self.poll_flush(tcp, context))?;
         Poll::Ready(Ok(std::mem::take(&mut self.unreported)))
+    }
+
+    /// Encrypts each frame separately, until the library's buffer is full. Returns the number of bytes taken.
+    fn encrypt_frames(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            if self.frame_left == 0 {
+                // The response to a four-letter word has no length, and counts as one long frame.
+                self.frame_left = rest.first_chunk().map_or(rest.len(), |length: &[u8; 4]| {
+                    (u32::from_be_bytes(*length) as usize).saturating_add(length.len())
+                });
+            }
+            let offered = self.frame_left.min(rest.len());
+            let taken = self.tls.writer().write(&rest[..offered])?;
+            self.frame_left -= taken;
+            rest = &rest[taken..];
+            if taken < offered {
+                break;
+            }
+        }
+        Ok(bytes.len() - rest.len())
     }
 
     fn poll_flush(&mut self, tcp: &TcpStream, context: &mut Context<'_>) -> Poll<io::Result<()>> {

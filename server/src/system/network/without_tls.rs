@@ -30,6 +30,10 @@ impl TlsSocket {
         match *config {}
     }
 
+    pub(super) fn framed(self) -> Self {
+        self
+    }
+
     pub async fn connect(
         _: TcpStream,
         config: Arc<ClientConfig>,

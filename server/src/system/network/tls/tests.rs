@@ -1,5 +1,6 @@
 //! Both ends of a connection over the loopback, with a certificate made for the test.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, ServerConfig};
+use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, ServerConfig};
 
 use super::{PlainClients, is_refusal};
 use crate::system::network::Stream;
@@ -174,4 +175,55 @@ async fn a_client_that_leaves_within_the_handshake_ends_the_connection() {
         .expect("it is sent");
     drop(client);
     echo(accepted).await.expect("an end like any other");
+}
+
+/// Returns the plaintext of each record that a server sends, after a greeting.
+fn records(mut tcp: std::net::TcpStream, config: Arc<ClientConfig>) -> Vec<Vec<u8>> {
+    use std::io::{BufRead as _, Write as _};
+
+    let name = ServerName::try_from("localhost").expect("a name");
+    let mut tls = ClientConnection::new(config, name).expect("a configuration");
+    let mut stream = rustls::Stream::new(&mut tls, &mut tcp);
+    stream.write_all(&[1]).expect("the greeting is sent");
+    let next = || {
+        let record = stream.fill_buf().expect("an orderly end").to_vec();
+        stream.consume(record.len());
+        (!record.is_empty()).then_some(record)
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[tokio::test]
+async fn a_record_of_a_framed_connection_has_bytes_of_only_one_frame() {
+    let ends = Ends::new();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
+    let listener = listener.expect("a port");
+    let client = std::net::TcpStream::connect(listener.local_addr().expect("an address"));
+    let client = client.expect("a connection");
+    let receiving = tokio::task::spawn_blocking(move || records(client, ends.client));
+    let (accepted, _) = listener.accept().await.expect("a client");
+    let accepted = Stream::Tcp(accepted).with_framed_tls(ends.server, PlainClients::Refused);
+    let (mut reader, mut writer) = accepted.into_split();
+    reader.read_u8().await.expect("a greeting");
+
+    // The small frames fill the library's buffer at every offset in a frame, and the large ones span several records.
+    let lengths = (0..9000).map(|it| if it % 4000 == 7 { 200_000 } else { it % 23 });
+    let (mut sent, mut frame_ends) = (Vec::new(), Vec::new());
+    for length in lengths {
+        sent.extend(u32::to_be_bytes(length));
+        sent.extend(numbered(length as usize));
+        frame_ends.push(sent.len());
+    }
+    writer.write_all(&sent).await.expect("the client reads");
+    drop(writer);
+
+    let records = receiving.await.expect("no panic");
+    assert!(records.concat() == sent, "the bytes differ");
+    let record_ends = records.iter().scan(0, |end, record| {
+        *end += record.len();
+        Some(*end)
+    });
+    let record_ends: BTreeSet<usize> = record_ends.collect();
+    let shared = frame_ends.iter().find(|end| !record_ends.contains(end));
+    assert_eq!(shared, None, "a record continues after this frame");
 }
