@@ -8,7 +8,7 @@ from pathlib import Path
 from commands import ROOT, Runner, Word
 
 # Each release with product code of its own, oldest first.
-RELEASES = ["a3b6c78", "c3bb978", "24363aa", "571055c", "0534144", "10d5b73", "ecd5ad7", "677ecb6"]
+RELEASES = (ROOT / "tests/gate/releases.txt").read_text().split()
 LAST_RELEASE = RELEASES[-1]
 
 TARGET = ROOT / "target"
@@ -69,6 +69,12 @@ def extract(run: Runner, commit: str, directory: Path) -> None:
     run("git archive --output", archive, commit)
     run("tar --extract --touch --file", archive, "--directory", directory)
     archive.unlink()
+
+
+def released_sources(run: Runner) -> Path:
+    """Returns a fresh copy of the last release's files."""
+    extract(run, LAST_RELEASE, sources := TARGET / "last-release")
+    return sources
 
 
 def proofs(run: Runner) -> None:

@@ -94,7 +94,3 @@ def test_mutation_patches(run):
 def test_billing_lints(run):
     for part in ["quotes", "python", "go", "java"]:
         run("tests/billing/check", part)
-
-
-def test_semver(run):
-    run(".ci/semver")

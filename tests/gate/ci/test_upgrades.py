@@ -15,6 +15,14 @@ def test_upgrade(run, binary, arguments):
     run(f"{builds.NEXTEST} --test end_to_end -- --ignored upgrade::", QUORATE_RELEASED=released)
 
 
+def test_released_programs(run):
+    """The last release's manual and examples, with today's libraries. The suite `sdk` runs its other pages."""
+    sources = builds.released_sources(run)
+    run("tests/upgrade/released-programs", sources)
+    for language in ["python", "go", "java"]:
+        run("tests/billing/check", f"released_{language}", sources)
+
+
 def test_founding(run, binary, arguments):
     builds.founding_peers(run)
     run("python3 -m tests.crash.founding", *arguments or ["--ci"])

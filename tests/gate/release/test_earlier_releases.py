@@ -10,6 +10,11 @@ def test_released_binaries(run):
         run(builds.released_binary(run, release), "--version")
 
 
+@pytest.mark.background
+def test_semver(run):
+    run(".ci/semver")
+
+
 @pytest.mark.parametrize("release", builds.RELEASES, ids="upgrade-{}".format)
 def test_upgrade_from(run, binary, release):
     released = builds.released_binary(run, release)
