@@ -20,7 +20,7 @@ def test_the_examples_run(quorate, monkeypatch, page):
     page.report(client)
     asyncio.run(page.report_async(client))
     runpy.run_path("readme.py", {"client": client, "quorate_locks": quorate_locks})
-    assert client.get("/locks/report")[1].cversion == 6
+    assert client.get("/locks/report")[1].cversion == 12
     monkeypatch.setattr(page, "print", lambda _: os.kill(os.getpid(), signal.SIGTERM), raising=False)
     page.lead(client)
     assert b"shut_down" in client.get("/leader/billing")[0]

@@ -5,7 +5,7 @@ import logging
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, Literal
+from typing import Any
 
 import psycopg
 from fastapi import FastAPI, HTTPException, Response
@@ -13,9 +13,8 @@ from kazoo.client import KazooClient
 from psycopg_pool import AsyncConnectionPool
 from quorate_locks import Election, Lease, Lock, NotAcquired, Stopped
 
-# kazoo's own Lock and Election wait only for kazoo's names, and fail if an idle lock is deleted.
+# kazoo's own Lock fails if an idle lock is deleted.
 SHARE_WITH_KAZOO = os.environ.get("SHARE_WITH_KAZOO") == "1"
-ELECTION_NAMING: Literal["kazoo", "selector"] = "kazoo" if SHARE_WITH_KAZOO else "selector"
 RETRYABLE = (NotAcquired, Stopped, psycopg.Error)
 
 log = logging.getLogger("billing")
@@ -32,7 +31,7 @@ async def query(lease: Lease, sql: str, *parameters: int) -> list[Any]:
 async def pay(order: int) -> bool:
     """Charges an order if it is unpaid, and returns whether it was."""
     path = f"/billing/orders/{order}"
-    lock = Lock(app.state.client, path, kazoo_names=SHARE_WITH_KAZOO, delete_when_idle=not SHARE_WITH_KAZOO)
+    lock = Lock(app.state.client, path, delete_when_idle=not SHARE_WITH_KAZOO)
     async with lock.hold(timeout=20) as lease:
         [is_unpaid] = await query(lease, "SELECT claim_order(%s, %s)", order, lease.token)
         if is_unpaid:
@@ -56,7 +55,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     # This runs in each worker, after gunicorn has forked.
     client = app.state.client = KazooClient(os.environ["QUORATE_SERVERS"], timeout=10)
     client.start()
-    election = app.state.election = Election(client, "/billing/leader", naming=ELECTION_NAMING)
+    election = app.state.election = Election(client, "/billing/leader")
     try:
         async with database, asyncio.TaskGroup() as tasks:
             tasks.create_task(election.run_async(lead))

@@ -6,8 +6,14 @@ import json
 LIMIT_S = 60
 
 
+def contenders(client, path):
+    """Returns the children in order, except companions."""
+    names = client.get_children(path) if client.exists(path) else []
+    return sorted((it for it in names if "-kazoo-" not in it), key=lambda it: it[-10:])
+
+
 def revoke(client, path):
-    client.set(f"{path}/{client.get_children(path)[0]}", b"__REVOKE__ the reason")
+    client.set(f"{path}/{contenders(client, path)[0]}", b"__REVOKE__ the reason")
 
 
 async def until(condition):
@@ -21,7 +27,8 @@ def wait_until(condition):
 
 
 def wait_for_children(client, path, count):
-    wait_until(lambda: (stat := client.exists(path)) and stat.numChildren == count)
+    """Counts contenders. A count of 0 also waits until no companion is left."""
+    wait_until(lambda: len(contenders(client, path) if count else client.get_children(path)) == count)
 
 
 def record(client, path):

@@ -3,55 +3,117 @@
 import asyncio
 import functools
 import re
+import shlex
 import socket
 import subprocess
 import sys
 import threading
 
 import pytest
-from kazoo.exceptions import NoAuthError
+from kazoo.exceptions import ConnectionLoss, NoAuthError
 from kazoo.security import make_acl
-from quorate_locks import Election, IncompatiblePath, Leader, Lock, UnusableClient
+from quorate_locks import Election, IncompatiblePath, Leader, Lock, LockLost, UnusableClient
 from quorate_locks.testing import find_binary
-from support import LIMIT_S, logged, occupy, take, wait_for_children, wait_until
+from support import LIMIT_S, contenders, logged, occupy, take, wait_for_children, wait_until
 
 HASH = "d41d8cd98f00b204e98009" + "0" * 10
 CURATOR = "_c_08fab4cc-d29a-44d7-968b-8433dc3bd4fc-"
 
 
 @pytest.mark.parametrize(
-    ("kind", "naming", "pattern", "other", "advice"),
+    ("kind", "naming", "pattern", "other", "warns"),
     [
-        (Lock, None, "lock-", f"{CURATOR}lock-", None),
-        (Lock, None, "lock-", f"{HASH}__lock__", "kazoo"),
-        (Lock, "kazoo", "__lock__", f"_c_{HASH}-lock-", None),
-        (Lock, "kazoo", "__lock__", f"{CURATOR}lock-", "curator"),
-        (Lock, "java-recipe", "x--?[0-9]+-", "x-7-", None),
-        (Election, None, "latch-", f"{CURATOR}latch-", None),
-        (Election, None, "latch-", f"{CURATOR}lock-", "selector"),
-        (Election, None, "latch-", f"_c_{HASH}-lock-", "selector"),
-        (Election, "selector", "lock-", f"{CURATOR}lock-", None),
-        (Election, "kazoo", "__lock__", f"{CURATOR}latch-", "latch"),
+        (Lock, None, "lock-", f"{CURATOR}lock-", False),
+        (Lock, None, "lock-", f"{HASH}__lock__", False),
+        (Lock, "curator", "lock-", f"{HASH}__lock__", True),
+        (Lock, "kazoo", "__lock__", f"_c_{HASH}-lock-", False),
+        (Lock, "kazoo", "__lock__", f"{CURATOR}lock-", True),
+        (Lock, "java-recipe", "x--?[0-9]+-", "x-7-", False),
+        (Election, None, "latch-0{10}-lock-", f"{CURATOR}latch-", False),
+        (Election, None, "latch-0{10}-lock-", f"{CURATOR}lock-", False),
+        (Election, "latch", "latch-", f"{CURATOR}lock-", True),
+        (Election, "latch", "latch-", f"_c_{HASH}-lock-", True),
+        (Election, "selector", "lock-", f"{CURATOR}lock-", False),
+        (Election, "kazoo", "__lock__", f"{CURATOR}latch-", True),
     ],
 )
 def test_only_a_naming_that_a_contender_ignores_is_warned_of(
-    client, spawn, caplog, kind, naming, pattern, other, advice
+    client, spawn, caplog, kind, naming, pattern, other, warns
 ):
     path = client.create("/naming", sequence=True)
     gate, recipe = occupy(client, path, other), kind(client, path, naming=naming)
     work = spawn(take, recipe) if kind is Lock else spawn(recipe.run, id)
     wait_for_children(client, path, 2)
-    assert any(re.fullmatch(f"_c_[0-9a-f]{{32}}-{pattern}0000000001", it) for it in client.get_children(path))
+    assert re.fullmatch(f"_c_[0-9a-f]{{32}}-{pattern}0000000001", contenders(client, path)[1])
+    assert len(client.get_children(path)) == (2 if naming else 3)
     client.delete(gate)
     work.result(LIMIT_S)
-    assert [f"naming={advice!r}" in it for it in logged(caplog, path)] == [True] * bool(advice)
+    assert [f"naming={naming!r}" in it for it in logged(caplog, path)] == [True] * warns
 
 
 def test_a_holder_warns_when_plain_kazoo_enters(client, path, caplog):
-    with Lock(client, path).hold(), client.Lock(path):
-        wait_until(lambda: logged(caplog, "naming='kazoo'"))
-    with Lock(client, path, naming="kazoo").hold():
-        assert not client.Lock(path).acquire(blocking=False)
+    with Lock(client, path, naming="curator").hold(), client.Lock(path):
+        wait_until(lambda: logged(caplog, "naming='curator'"))
+
+
+@pytest.mark.parametrize("naming", [None, "kazoo"])
+def test_plain_kazoo_waits_for_a_lock_and_for_a_leader(client, path, naming):
+    tries = []
+    with Lock(client, path, naming=naming).hold():
+        tries.append(client.Lock(path).acquire(blocking=False))
+    other = f"{path}-election"
+    Election(client, other, naming=naming).run(lambda _: tries.append(client.Lock(other).acquire(blocking=False)))
+    assert tries == [False, False] and not client.get_children(path) + client.get_children(other)
+
+
+def test_a_candidate_joins_again_if_a_latch_would_misplace_it(client, path, spawn):
+    election = Election(client, path)
+    election.run(id)
+    latch = occupy(client, path, f"{CURATOR}latch-")
+    candidate = spawn(election.run, id)
+    wait_until(lambda: any(f"-latch-{latch[-10:]}-lock-" in it for it in contenders(client, path)))
+    client.delete(latch)
+    candidate.result(LIMIT_S)
+    # The last key now exceeds every number.
+    client.delete(path)
+    client.create(path)
+    names = []
+    election.run(lambda _: names.extend(contenders(client, path)))
+    assert [it[35:] for it in names] == ["-latch-0000000000-lock-0000000002"]
+
+
+@pytest.mark.parametrize("ending", ["-lock-", "-kazoo-"])
+def test_a_waiter_joins_again_and_a_holder_stops_if_one_znode_of_its_pair_is_deleted(client, path, spawn, ending):
+    def delete_one():
+        [name] = [it for it in client.get_children(path) if it.startswith("_c_") and ending in it]
+        client.delete(f"{path}/{name}")
+
+    def hold():
+        with Lock(client, path).hold() as lease:
+            assert len(client.get_children(path)) == 2
+            delete_one()
+            signals.append(lease.stopping.wait(LIMIT_S))
+
+    gate, signals = occupy(client, path), []
+    holder = spawn(hold)
+    wait_until(lambda: client._data_watchers.get(gate))
+    delete_one()
+    client.delete(gate)
+    assert type(holder.exception(LIMIT_S)) is LockLost and signals == [True]
+    wait_for_children(client, path, 0)
+
+
+def test_a_pair_whose_response_is_lost_is_found(client, path, monkeypatch):
+    async def lose_response(transaction):
+        monkeypatch.undo()
+        await transaction
+        raise ConnectionLoss
+
+    take(Lock(client, path))
+    monkeypatch.setattr("quorate_locks._place.outcome", lose_response)
+    take(Lock(client, path))
+    stat = client.exists(path)
+    assert (stat.cversion, stat.numChildren) == (8, 0)
 
 
 @pytest.mark.parametrize(
@@ -63,11 +125,12 @@ def test_conflicting_options_are_rejected(client, options):
         Lock(client, "/a", **options)
 
 
-def test_unknown_data_stays_until_it_is_cleared(client, path):
-    client.create(path, b"10.0.0.7")
+def test_unknown_data_stays_until_it_is_cleared(client):
+    path = client.create("/it's a $lock", b"10.0.0.7")
     before = client.get(path)
-    with pytest.raises(IncompatiblePath, match=f"quorate set {path} ''"):
+    with pytest.raises(IncompatiblePath) as raised:
         take(Lock(client, path))
+    assert shlex.split(str(raised.value).split("`")[1]) == ["quorate", "set", path, ""]
     assert client.get(path) == before
     client.set(path, b"")
     assert take(Lock(client, path))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from quorate_locks import IncompatiblePath
-from quorate_locks._layout import Record, queue
+from quorate_locks._layout import Record, is_in_latch_order, prefixes, queue
 from quorate_locks._session import Evidence
 
 SAMPLES = json.loads((Path(__file__).parents[2] / "layout-v1.json").read_text())
@@ -24,6 +24,18 @@ def test_children_are_classified(sample):
     else:
         found = [("contender" if it.is_known else "unknown", it.number) for it in children] or [("ignored", None)]
         assert found == [(sample["is"], sample.get("number"))]
+
+
+@pytest.mark.parametrize("sample", SAMPLES["companions"], ids=lambda it: it["name"])
+def test_a_companion_is_not_a_contender(sample):
+    assert (queue("/lock", [sample["name"]], parse("")) == []) == sample["is"]
+
+
+@pytest.mark.parametrize("sample", SAMPLES["latchKeys"], ids=lambda it: it["why"])
+def test_a_candidate_stays_only_if_a_latch_finds_the_same_order(sample):
+    ahead = queue("/leader", sample["ahead"], Record("election", {}))
+    assert prefixes("election", None, "", 0, ahead)[0] == f"latch-{sample['key']:010}-lock-"
+    assert is_in_latch_order(ahead, sample["own"]) == sample["stays"]
 
 
 @pytest.mark.parametrize("sample", SAMPLES["records"], ids=lambda it: it["data"])

@@ -10,7 +10,7 @@ from kazoo.exceptions import ConnectionClosedError
 from kazoo.security import make_digest_acl
 from quorate_locks import Election, Lock, LockLost, NotAcquired, Stopped
 from quorate_locks.testing import Ensemble
-from support import LIMIT_S, revoke, until
+from support import LIMIT_S, contenders, revoke, until
 
 
 def test_the_stop_signal_becomes_an_error_and_leaves_the_task_usable(client, path):
@@ -104,16 +104,16 @@ def test_a_cancelled_waiter_leaves_no_znode(client, path):
     async def main():
         async with lock.hold():
             waiter = asyncio.create_task(lock.hold().__aenter__())
-            await until(lambda: len(client.get_children(path)) == 2)
+            await until(lambda: len(contenders(client, path)) == 2)
             waiter.cancel()
-            await until(lambda: len(client.get_children(path)) == 1)
+            await until(lambda: len(contenders(client, path)) == 1)
 
     asyncio.run(main())
 
 
 def test_a_free_lock_is_granted_by_its_create(client, path):
     with Lock(client, path).hold() as lease:
-        assert lease.token == client.exists(f"{path}/{client.get_children(path)[0]}").czxid
+        assert lease.token == client.exists(f"{path}/{contenders(client, path)[0]}").czxid
 
 
 def test_locks_of_one_client_share_a_heartbeat(client, path):
@@ -153,7 +153,7 @@ def test_shutdown_ends_a_campaign(client, path):
     def lead(_term):
         thread = threading.Thread(target=standby.run, args=(terms.append,))
         thread.start()
-        asyncio.run(until(lambda: len(client.get_children(path)) == 2))
+        asyncio.run(until(lambda: len(contenders(client, path)) == 2))
         standby.shutdown()
         thread.join(LIMIT_S)
         assert not thread.is_alive() and standby.is_live and not terms

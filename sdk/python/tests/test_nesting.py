@@ -8,11 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from quorate_locks import Deadlock, Election, Lock, LockLost, NotAcquired, Stopped
-from support import LIMIT_S, occupy, revoke, take, until, wait_for_children
+from support import LIMIT_S, contenders, occupy, revoke, take, until, wait_for_children
 
 
 def lose(client, path):
-    client.delete(f"{path}/{client.get_children(path)[0]}")
+    client.delete(f"{path}/{contenders(client, path)[0]}")
 
 
 def test_the_loss_of_an_outer_lock_ends_an_inner_wait(client, path, spawn):
@@ -31,10 +31,10 @@ def test_the_loss_of_an_outer_lock_ends_an_inner_wait(client, path, spawn):
 def test_clean_up_takes_a_lock_after_a_graceful_stop_but_not_after_a_loss(client, path):
     inner, steps = Lock(client, f"{path}-inner"), []
     with pytest.raises(LockLost), Lock(client, path).hold():
-        with inner.hold() as lease:
+        with pytest.raises(Stopped), inner.hold() as lease:
             revoke(client, path)
             steps.append(lease.stopping.wait(LIMIT_S))
-        with inner.hold() as lease:
+        with pytest.raises(LockLost), inner.hold() as lease:
             lease.check()
             lose(client, path)
             steps.append(lease.stopping.wait(LIMIT_S))
@@ -135,8 +135,8 @@ def test_a_task_cannot_wait_for_itself_but_a_task_that_it_starts_can(client, pat
                 for call in (hold(), lease.to_thread(take, lock), asyncio.create_task(block_the_loop())):
                     with pytest.raises(Deadlock):
                         await call
-                [node], detached = client.get_children(path), asyncio.create_task(hold())
-                await until(lambda: len(client.get_children(path)) == 2)
+                [node], detached = contenders(client, path), asyncio.create_task(hold())
+                await until(lambda: len(contenders(client, path)) == 2)
                 client.set(f"{path}/{node}", b"__REVOKE__")
                 await asyncio.sleep(LIMIT_S)
         await detached

@@ -8,7 +8,7 @@ import threading
 import pytest
 from kazoo.exceptions import ConnectionLoss
 from quorate_locks import Lock, LockLost, NotAcquired, Stopped
-from support import LIMIT_S, occupy, record, take, until, wait_for_children, wait_until
+from support import LIMIT_S, contenders, occupy, record, take, until, wait_for_children, wait_until
 
 
 def test_a_crowd_keeps_its_order_with_few_znodes_and_no_threads(client, connect, path, spawn):
@@ -21,16 +21,16 @@ def test_a_crowd_keeps_its_order_with_few_znodes_and_no_threads(client, connect,
     async def main():
         with pytest.raises(NotAcquired):
             take(lock, 0.5)
-        await until(lambda: len(client.get_children(path)) == 1)
+        await until(lambda: len(contenders(client, path)) == 1)
         threads = set(threading.enumerate())
         tasks = [asyncio.create_task(wait(number)) for number in range(60)]
-        await until(lambda: len(client.get_children(path)) == 9)
+        await until(lambda: len(contenders(client, path)) == 9)
         assert set(threading.enumerate()) <= threads
         for timeout in (0, 0.001):
             with pytest.raises(NotAcquired):
                 take(lock, timeout)
         remote = spawn(take, other)
-        await until(lambda: len(client.get_children(path)) == 10)
+        await until(lambda: len(contenders(client, path)) == 10)
         tasks[3].cancel()
         tasks[30].cancel()
         await asyncio.wait([tasks[3], tasks[30]])
@@ -75,7 +75,7 @@ def test_a_waiter_that_gives_up_releases_a_grant_that_it_has_not_seen(client, pa
     cancel = threading.Event()
     waiter = spawn(take, Lock(client, path), cancel=cancel)
     wait_for_children(client, path, 2)
-    stat = client.set(path, json.dumps({"recipe": "lock", "node": min(client.get_children(path))}).encode())
+    stat = client.set(path, json.dumps({"recipe": "lock", "node": min(contenders(client, path))}).encode())
     cancel.set()
     assert type(waiter.exception(LIMIT_S)) is Stopped
     wait_for_children(client, path, 1)
@@ -88,12 +88,12 @@ def test_a_waiter_ignores_a_grant_whose_znode_has_been_deleted(client, path, spa
     gate = occupy(client, path)
     waiter = spawn(take, Lock(client, path))
     wait_until(lambda: client._data_watchers.get(gate))
-    name, plain = min(client.get_children(path)), occupy(client, path)
+    name, plain = min(contenders(client, path)), occupy(client, path)
     with client.transaction() as transaction:
         transaction.delete(gate)
         transaction.set_data(path, json.dumps({"recipe": "lock", "node": name}).encode())
         transaction.delete(f"{path}/{name}")
-    wait_until(lambda: waiter.done() or len(client.get_children(path)) == 2)
+    wait_until(lambda: waiter.done() or len(contenders(client, path)) == 2)
     assert not waiter.done()
     client.delete(plain)
     assert waiter.result(LIMIT_S)
@@ -101,14 +101,14 @@ def test_a_waiter_ignores_a_grant_whose_znode_has_been_deleted(client, path, spa
 
 @pytest.mark.parametrize("fault", ["deleted znodes", "expired session"])
 def test_waiters_behind_a_lost_holder_of_their_own_client_get_the_lock(ensemble, client, path, spawn, fault):
-    lock, tokens = Lock(client, path), set()
+    lock, tokens = Lock(client, path, exit_on_overrun=False), set()
     with pytest.raises(LockLost), lock.hold() as lease:
         waiters = [spawn(contextvars.Context().run, take, lock) for _ in range(12)]
         wait_for_children(client, path, 9)
         if fault == "expired session":
             ensemble.expire(client.client_id[0])
         else:
-            names = sorted(client.get_children(path), key=lambda it: it[-10:])
+            names = contenders(client, path)
             for place in (4, 1, 0):
                 client.delete(f"{path}/{names[place]}")
         tokens = {it.result(LIMIT_S) for it in waiters}

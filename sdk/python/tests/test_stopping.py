@@ -28,13 +28,13 @@ def test_a_blocked_callback_delays_only_the_release(client, path, spawn):
         lease.on_stop(lambda: calls.append("finished"))
     assert client.get_children(path) and not holder.done()
     may_return.set()
-    holder.result(LIMIT_S)
+    assert type(holder.exception(LIMIT_S)) is Stopped
     assert not calls
 
 
 def test_shutdown_stops_the_holder_and_the_waiters_of_one_object(client, path, spawn):
     lock = Lock(client, path)
-    with lock.hold() as lease:
+    with pytest.raises(Stopped), lock.hold() as lease:
         waiter = spawn(take, lock)
         wait_for_children(client, path, 2)
         lock.shutdown()
@@ -43,6 +43,43 @@ def test_shutdown_stops_the_holder_and_the_waiters_of_one_object(client, path, s
     with pytest.raises(Stopped):
         take(lock)
     assert take(Lock(client, path))
+
+
+def catch_stopped(lease):
+    with pytest.raises(Stopped):
+        lease.check()
+
+
+@pytest.mark.parametrize("see", [lambda it: it.stopping.wait(LIMIT_S), lambda it: it.stopping.is_set(), catch_stopped])
+def test_a_lock_whose_work_has_seen_the_signal_is_stopped_but_an_election_succeeds(client, path, see):
+    lock, election = Lock(client, path), Election(client, f"{path}-election")
+    with pytest.raises(Stopped) as raised, lock.hold() as lease:
+        lock.shutdown()
+        see(lease)
+    assert raised.type is Stopped and not client.get_children(path)
+    election.run(lambda term: (election.shutdown(), see(term)))
+
+
+def test_a_task_that_swallows_its_cancellation_is_stopped(client, path):
+    async def main():
+        async with Lock(client, path).hold():
+            revoke(client, path)
+            with pytest.raises(asyncio.CancelledError):
+                await asyncio.sleep(LIMIT_S)
+
+    with pytest.raises(Stopped):
+        asyncio.run(main())
+
+
+def test_work_that_ends_without_seeing_the_signal_succeeds(client, path):
+    lock, signalled = Lock(client, path), threading.Event()
+    with lock.hold() as lease:
+        lease.check()
+        assert not lease.stopping.wait(0)
+        lock.shutdown()
+        lease.on_stop(signalled.set)
+        assert signalled.wait(LIMIT_S)
+        take(Lock(client, f"{path}-clean-up"))
 
 
 def test_cancelling_a_wait_does_not_stop_work_that_has_started(client, path):

@@ -88,7 +88,7 @@ class _Contender:
                 pass
             except exceptions.NoNodeError:
                 # The lock's znode or ours was deleted.
-                self._place.forget()
+                self._place.forget(may_remain=True)
                 self._line.is_checked = False
             except exceptions.NoAuthError:
                 advice = "log in with the READ, WRITE, CREATE and DELETE permissions on it"
@@ -157,22 +157,26 @@ class _Contender:
                 await directory.create_parents()
             return False
         self._line.is_checked = True
-        return await self._examine(listing, reading)
+        return await self._examine(listing, reading, is_new=True)
 
-    async def _examine(self, listing: Response, reading: Response | None) -> bool:
+    async def _examine(self, listing: Response, reading: Response | None, is_new: bool = False) -> bool:
         """Takes the lock if our znode is first, and otherwise waits for a change."""
         directory, place = self._directory, self._place
         names, listed = await listing
         record = await directory.record(reading) if reading else None
-        place.stat = place.stat or (await directory.read_child(place.name))[1]
-        owner = self._tenure.owner = place.stat.ephemeralOwner
-        if place.name not in names or self._session.has_ended(owner):
+        place.owner = place.owner or (await directory.read_child(place.name))[1].ephemeralOwner
+        owner = self._tenure.owner = place.owner
+        if any(it not in names for it in place.names) or self._session.has_ended(owner):
             await place.withdraw()
             return False
-        if not place.name.removeprefix(place.prefix).isdigit():
+        if not place.name.removeprefix(place.prefixes[0]).isdigit():
             raise IncompatiblePath(f"the sequence numbers of {self._path} have overflowed: delete it while it is idle")
         queue = await directory.queue(names, record)
-        if await self._wait_behind(queue[: [child.name for child in queue].index(place.name)]):
+        ahead = queue[: [child.name for child in queue].index(place.name)]
+        if self._tenure.target.has_latch_key and not _layout.is_in_latch_order(ahead, place.name):
+            await place.withdraw()
+            return False
+        if await self._wait_behind(ahead):
             return not self._tenure.has_ended and await self._accept_grant()
         record = record or await directory.record()
         if not await self._confirm(owner):
@@ -183,9 +187,10 @@ class _Contender:
         if record.holder == place.name:
             # The previous holder has written our grant, or the response to our own write was lost.
             place.token = record.token
-        elif listed.pzxid == place.stat.czxid and listed.mzxid == record.mzxid and record.admits(place.stat.czxid):
-            # No child has come or gone since ours, so no other grant can have a higher token.
-            place.token = place.stat.czxid
+        elif is_new and queue[-1].name == place.name and listed.mzxid == record.mzxid and record.admits(listed.pzxid):
+            # The pzxid is our czxid, unless another child has just come or gone, and is valid even then: every earlier
+            # holder had its token before its znode was deleted, and no later one has a znode yet.
+            place.token = listed.pzxid
         else:
             place.find_successor()
             record = await directory.write(place.name, place.granted(record, None))
@@ -265,7 +270,9 @@ class _Contender:
         while not (tenure.has_ended or tenure.loss):
             tenure.wake.clear()
             try:
-                data, _ = await directory.read_child(place.name, tenure.wake)
+                # kazoo would take the lock if only the companion were deleted.
+                reads = [directory.read_child(name, tenure.wake) for name in place.names]
+                (data, _), *_ = [await it for it in reads]
                 reason = _layout.revocation((data or b"").decode(errors="replace"))
                 if tenure.target.recipe == _layout.ELECTION:
                     place.record = await directory.record(directory.read(tenure.wake))

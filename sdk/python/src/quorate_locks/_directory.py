@@ -24,6 +24,15 @@ class _CreateContainer(wire.Create2):  # type: ignore[misc]
     type = 19
 
 
+async def outcome(transaction: Response) -> Any:
+    """Returns a transaction's results, or raises the error that made it fail."""
+    results = await transaction
+    for result in results:
+        if isinstance(result, Exception) and not isinstance(result, exceptions.RolledBackError):
+            raise result
+    return results
+
+
 def is_ephemeral(stat: Any) -> bool:
     return stat is not None and stat.ephemeralOwner not in (0, _CONTAINER_OWNER)
 
@@ -48,9 +57,10 @@ class Directory:
     def read_child(self, name: str, wake: Signal | None = None) -> Response:
         return self._requests.read(wire.GetData, f"{self._path}/{name}", wake)
 
-    def create_child(self, prefix: str, identity: str) -> Response:
-        path = f"{self._path}/{prefix}"
-        return self._requests.send(wire.Create2(path, identity.encode(), self._acl, _EPHEMERAL_SEQUENTIAL))
+    def create_children(self, prefixes: list[str], identity: str) -> Response:
+        """Sends one transaction. Pass its response to `outcome`."""
+        data, mode = identity.encode(), _EPHEMERAL_SEQUENTIAL
+        return self._transact([wire.Create(f"{self._path}/{it}", data, self._acl, mode) for it in prefixes])
 
     def create(self) -> Response:
         kind, mode = (_CreateContainer, _CONTAINER) if self._target.is_container else (wire.Create, _PERSISTENT)
@@ -74,7 +84,7 @@ class Directory:
         return Record.parse(self._path, self._target.recipe, data, stat.version, stat.mzxid)
 
     async def queue(self, names: list[str], record: Record | None = None) -> list[Child]:
-        """Returns the numbered children in order. Omit `record` only if the path is known to have one."""
+        """Returns the contenders in order. Omit `record` only if the path is known to have one."""
         line, target = self.line, self._target
         hashes = {name for name in names if _layout.is_hash(name)}
         reads = [(name, self._stat(name)) for name in hashes - line.nested]
@@ -85,10 +95,10 @@ class Directory:
         line.nested = hashes
         record = record or Record(target.recipe, {"recipe": target.recipe})
         line.queue = queue = _layout.queue(target.path, [name for name in names if name not in hashes], record)
-        if not line.has_warned and (found := _layout.mismatch(queue, target.recipe, target.naming)):
+        if target.naming and not line.has_warned and (other := _layout.mismatch(queue, target.naming)):
             line.has_warned = True
-            message = "%s can have two holders: the contender %s may not wait for this library; pass naming=%r"
-            log.warning(message, target.path, *found)
+            message = "%s can have two holders: the contender %s may not wait for naming=%r; omit that option"
+            log.warning(message, target.path, other, target.naming)
         return queue
 
     async def first(self, queue: list[Child]) -> Child | None:
@@ -99,30 +109,31 @@ class Directory:
 
     async def write(self, name: str, record: Record) -> Record:
         """Replaces the record, if it is unchanged and the child `name` exists."""
-        return await self._replace(wire.CheckVersion(f"{self._path}/{name}", -1), record)
+        return await self._replace([self._check(name)], record, [])
 
-    async def release(self, name: str, record: Record) -> Record:
-        """Deletes a child and replaces the record, if that is unchanged and any holder that it names exists."""
-        checks = [wire.CheckVersion(f"{self._path}/{record.holder}", -1)] if record.holder else []
-        return await self._replace(wire.Delete(f"{self._path}/{name}", -1), record, *checks)
+    async def release(self, names: list[str], record: Record) -> Record:
+        """Deletes children and replaces the record, if that is unchanged and any holder that it names exists."""
+        checks = [self._check(record.holder)] if record.holder else []
+        return await self._replace(self._deletions(names), record, checks)
 
-    async def delete(self, name: str, unchanged: Record | None = None) -> None:
-        request = wire.Delete(f"{self._path}/{name}", -1)
-        if unchanged:
-            await self._commit(request, wire.CheckVersion(self._path, unchanged.version))
-        else:
-            await self._requests.send(request)
+    async def delete(self, names: list[str], unchanged: Record | None = None) -> None:
+        """Deletes all of these children, or none."""
+        checks = [wire.CheckVersion(self._path, unchanged.version)] if unchanged else []
+        await outcome(self._transact(self._deletions(names) + checks))
 
     def _stat(self, name: str) -> Response:
         return self._requests.read(wire.Exists, f"{self._path}/{name}")
 
-    async def _replace(self, before: object, record: Record, *after: object) -> Record:
-        stat = (await self._commit(before, wire.SetData(self._path, record.encode(), record.version), *after))[1]
+    def _check(self, name: str) -> object:
+        return wire.CheckVersion(f"{self._path}/{name}", -1)
+
+    def _deletions(self, names: list[str]) -> list[object]:
+        return [wire.Delete(f"{self._path}/{name}", -1) for name in names]
+
+    async def _replace(self, before: list[object], record: Record, after: list[object]) -> Record:
+        update = wire.SetData(self._path, record.encode(), record.version)
+        stat = (await outcome(self._transact([*before, update, *after])))[len(before)]
         return Record(record.recipe, record.fields, stat.version, stat.mzxid)
 
-    async def _commit(self, *operations: object) -> Any:
-        results = await self._requests.send(wire.Transaction(operations))
-        for result in results:
-            if isinstance(result, Exception) and not isinstance(result, exceptions.RolledBackError):
-                raise result
-        return results
+    def _transact(self, operations: list[object]) -> Response:
+        return self._requests.send(wire.Transaction(operations))

@@ -27,7 +27,7 @@ class Election:
         *,
         identity: str | None = None,
         kazoo_names: bool = False,
-        exit_on_overrun: bool = False,
+        exit_on_overrun: bool = True,
         naming: Literal["latch", "selector", "kazoo"] | None = None,
         leave_silent_server: bool = True,
     ) -> None:

@@ -14,7 +14,7 @@ class IncompatiblePath(LockError):
 
 
 class Stopped(LockError):
-    """The stop signal ended the work early."""
+    """The work has seen its stop signal, so it may have ended early."""
 
 
 class LockLost(Stopped):

@@ -57,7 +57,7 @@ class Hold:
         loop, task = asyncio.get_running_loop(), asyncio.current_task()
         tenure = self._prepare(loop)
         assert task is not None
-        self._task, self._cancellations, self._lease = task, task.cancelling(), AsyncLease(tenure)
+        self._task, self._cancellations = task, task.cancelling()
 
         def on_stop() -> None:
             with contextlib.suppress(RuntimeError):  # The loop is closed.
@@ -71,7 +71,7 @@ class Hold:
                     break
             self._begin()
             self._nest.append(self)
-            return self._lease
+            return AsyncLease(tenure)
         except BaseException as error:
             await tenure.left.wait_async(tenure.end(error))
             raise
@@ -79,6 +79,8 @@ class Hold:
     async def __aexit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         tenure, outcome = self._tenure, error
         self._nest.remove(self)
+        # A block that has swallowed our cancellation has seen the signal too.
+        tenure.stopping.was_seen |= self._has_cancelled
         if self._has_cancelled and self._uncancel(isinstance(error, asyncio.CancelledError)):
             outcome = tenure.stop_error()
         outcome = await self._join(outcome)
@@ -93,7 +95,7 @@ class Hold:
 
     async def _join(self, outcome: BaseException | None) -> BaseException | None:
         """Waits for the block's threads and running callbacks, even if the task is cancelled."""
-        tenure, threads = self._tenure, self._lease._threads
+        tenure, threads = self._tenure, self._tenure.threads
         while threads or tenure.callbacks:
             if threads and outcome:
                 tenure.signal()
@@ -176,7 +178,8 @@ class Hold:
         for hold in self._nest:
             if hold._has_cancelled:
                 continue
-            if hold._lease.stopping.is_set() and is_unwinding:
+            hold._tenure.check()
+            if hold._tenure.stopping.is_sent and is_unwinding:
                 hold._has_cancelled = True
                 return False
             hold._is_told = False

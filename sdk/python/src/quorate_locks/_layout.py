@@ -15,12 +15,17 @@ from ._errors import IncompatiblePath
 LOCK, ELECTION = "lock", "election"
 REQUEST = re.compile(r"__(REVOKE|TRANSFER|TAKE_OVER)__(?: |\Z)(.*)", re.DOTALL)
 MARKED = re.compile(r"_c_[0-9a-f]{32}-")
-# The text between the mark and the sequence number. Each recipe's first naming is its default.
+# The text between the mark and the sequence number, for each explicit naming.
 NAMINGS = {
     LOCK: {"curator": "lock-", "kazoo": "__lock__", "java-recipe": "x-{session}-"},
     ELECTION: {"latch": "latch-", "selector": "lock-", "kazoo": "__lock__"},
 }
+# Without a naming, a contender also has a companion, which kazoo waits for.
+_DEFAULTS = {LOCK: "lock-", ELECTION: "latch-{key:010}-lock-"}
+_COMPANION = "kazoo-__lock__"
 
+_IS_COMPANION = re.compile(MARKED.pattern + _COMPANION + r"-?[0-9]+")
+_KEY = re.compile(r"[0-9]{10}")
 _NUMBERED = re.compile(r"(?:(?:^|[^A-Za-z])(lock|latch|lease)-|__(lock|rlock|READ|WRIT)__)?-?([0-9]{9,10})\Z")
 _HASH = re.compile(r"[0-9a-fA-F]{32}")
 _EXCLUSIVE = re.compile(MARKED.pattern + r"(?:lock-|__lock__|x--?[0-9]+-)[0-9]{10}")
@@ -47,6 +52,26 @@ class Child(NamedTuple):
     recipe: str | None
     # The namings that this contender waits for, if it is known to ignore others.
     sees: tuple[str, ...]
+    # The number by which Curator's LeaderLatch sorts this child, or 0.
+    key: int
+
+
+def prefixes(recipe: str, naming: str | None, mark: str, session: int, children: list[Child]) -> list[str]:
+    """Returns the names to create, without their numbers: the contender's, and then any companion's."""
+    if naming:
+        return [mark + NAMINGS[recipe][naming].format(session=session)]
+    return [mark + _DEFAULTS[recipe].format(key=max((it.key for it in children), default=0)), mark + _COMPANION]
+
+
+def is_in_latch_order(ahead: list[Child], name: str) -> bool:
+    """Returns true if a LeaderLatch sorts the candidate `name` behind `ahead`, and before all later children."""
+    own = _child(name)
+    return own is not None and own.key == _key(name) and all(it.key <= own.key for it in ahead)
+
+
+def _key(name: str) -> int:
+    _, latch, text = name.rpartition("latch-")
+    return int(match[0]) if latch and (match := _KEY.match(text)) else 0
 
 
 def is_hash(name: str) -> bool:
@@ -57,15 +82,17 @@ def is_hash(name: str) -> bool:
 @functools.lru_cache(maxsize=4096)
 def _child(name: str) -> Child | None:
     # The longest match has 20 characters.
-    if not (match := _NUMBERED.search(name, max(0, len(name) - 20))):
+    if not (match := _NUMBERED.search(name, max(0, len(name) - 20))) or _IS_COMPANION.fullmatch(name):
         return None
     word = match[1] or match[2]
     sees = next((namings for pattern, namings in _FOREIGN if pattern.match(name)), ())
-    return Child(int(match[3]), name, word is not None, _RECIPES.get(word, "read-write-lock") if word else None, sees)
+    number, key, recipe = int(match[3]), _key(name), _RECIPES.get(word, "read-write-lock") if word else None
+    # A candidate whose key is too high never leads. Copying that key would make every other candidate join again.
+    return Child(number, name, word is not None, recipe, sees, key if key <= number else 0)
 
 
 def queue(path: str, names: list[str], record: "Record") -> list[Child]:
-    """Returns the numbered children in order. Raises if a child belongs to another recipe."""
+    """Returns the numbered children in order, except companions. Raises if a child belongs to another recipe."""
     children = []
     for name in names:
         if name in ("leases", "lease_holder") or is_hash(name):
@@ -85,12 +112,9 @@ def successor(children: list[Child], name: str) -> str | None:
     return behind if _EXCLUSIVE.fullmatch(behind) else None
 
 
-def mismatch(children: list[Child], recipe: str, naming: str) -> tuple[str, str] | None:
-    """Returns a contender that may not wait for `naming`, and the naming that it would wait for."""
-    for child in children:
-        if child.sees and naming not in child.sees:
-            return child.name, next(it for it in child.sees if it in NAMINGS[recipe])
-    return None
+def mismatch(children: list[Child], naming: str) -> str | None:
+    """Returns a contender that may not wait for an explicit naming."""
+    return next((it.name for it in children if it.sees and naming not in it.sees), None)
 
 
 def revocation(request: object) -> str | None:

@@ -29,7 +29,10 @@ class Lease:
 
     @property
     def stopping(self) -> threading.Event:
-        """The stop signal. Use `stopping.wait(seconds)` in place of `time.sleep`."""
+        """The stop signal. Use `stopping.wait(seconds)` in place of `time.sleep`.
+
+        Once `wait` or `is_set` has returned true, a lock's block raises `Stopped` at its end.
+        """
         self._tenure.check()
         return self._tenure.stopping
 
@@ -53,10 +56,6 @@ class Lease:
 class AsyncLease(Lease):
     """The lease of an `async with` block. The stop signal also cancels the block's task."""
 
-    def __init__(self, tenure: Tenure) -> None:
-        super().__init__(tenure)
-        self._threads: set[asyncio.Future[Any]] = set()
-
     async def to_thread(self, function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Like `asyncio.to_thread`, but the lock stays taken until `function` returns, even if this is cancelled.
 
@@ -66,11 +65,11 @@ class AsyncLease(Lease):
             raise self._tenure.stop_error()
         call = _nesting.joined(self._tenure, functools.partial(function, *args, **kwargs))
         thread = asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, call)
-        self._threads.add(thread)
+        self._tenure.threads.add(thread)
         thread.add_done_callback(self._forget)
         return await asyncio.shield(thread)
 
     def _forget(self, thread: asyncio.Future[Any]) -> None:
-        self._threads.discard(thread)
+        self._tenure.threads.discard(thread)
         if not thread.cancelled():
             thread.exception()  # asyncio would log an exception that a cancelled caller has not retrieved.

@@ -15,11 +15,12 @@ from ._tenure import Tenure
 class Lock:
     """A distributed lock on a started kazoo client. Threads and tasks can share it. It is not reentrant.
 
-    `identity` names the holder in `quorate who`, and defaults to the host name and process ID. `naming` selects the
-    other library that waits for this lock; `kazoo_names` means `naming="kazoo"`. With `exit_on_overrun`, the process
-    exits with code 123 if work is still running when its lease has ended. With `delete_when_idle`, a missing znode is
-    created as a container. With `leave_silent_server`, the client moves away from a server that hangs while this lock
-    is held or awaited.
+    `identity` names the holder in `quorate who`, and defaults to the host name and process ID. The locks of kazoo,
+    Curator and go-zookeeper wait for this one, unless `naming` selects only some of them; `kazoo_names` means
+    `naming="kazoo"`. The process exits with code 123 if work is still running when its lease has ended; if the store
+    checks tokens, `exit_on_overrun=False` only logs that. With `delete_when_idle`, a missing znode is created as a
+    container. With `leave_silent_server`, the client moves away from a server that hangs while this lock is held or
+    awaited.
     """
 
     def __init__(
@@ -29,7 +30,7 @@ class Lock:
         *,
         identity: str | None = None,
         kazoo_names: bool = False,
-        exit_on_overrun: bool = False,
+        exit_on_overrun: bool = True,
         naming: Literal["curator", "kazoo", "java-recipe"] | None = None,
         delete_when_idle: bool = False,
         leave_silent_server: bool = True,
@@ -44,7 +45,7 @@ class Lock:
 
         Entering raises `NotAcquired` after waiting `timeout` seconds for another holder; 0 tries once. It raises
         `Stopped` if `cancel` is set first. Leaving raises `LockLost` if the lock may have been lost before the block
-        ended.
+        ended, and otherwise `Stopped` if the block has seen its stop signal.
         """
         if timeout is not None and not timeout >= 0:
             raise ValueError(f"the timeout {timeout} is not valid: pass seconds, 0 to try once, or None")

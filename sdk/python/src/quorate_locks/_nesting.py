@@ -36,7 +36,7 @@ def nest(tenure: Tenure) -> None:
         if _encloses(block, tenure):
             tenure.enclosing.append(block)
             # After the stop signal, this acquisition is the clean-up.
-            if not (is_cancellable or block.stopping.is_set()):
+            if not (is_cancellable or block.stopping.is_sent):
                 tenure.followed.append(block)
         elif tenure.target.recipe == LOCK:
             tenure.inherited.append(block)

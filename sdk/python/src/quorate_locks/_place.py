@@ -1,13 +1,15 @@
-"""A contender's znode: its creation, and its deletion with the release. Both survive a lost response."""
+"""A contender's znode and its companion: their creation, and their deletion with the release.
+
+Both survive a lost response. If only one of the two exists, the contender has lost its place, and deletes the other.
+"""
 
 import contextlib
 import os
-from typing import Any
 
 from kazoo import exceptions
 
 from . import _layout
-from ._directory import Directory
+from ._directory import Directory, outcome
 from ._errors import IncompatiblePath
 from ._layout import Record
 from ._line import Neighbour
@@ -21,44 +23,61 @@ class Place:
     def __init__(self, tenure: Tenure, directory: Directory) -> None:
         self._tenure, self._directory, self._line = tenure, directory, directory.line
         self._target, self._session, self._identity = tenure.target, tenure.session, tenure.target.identity
-        self.prefix = self.name = ""
-        self.stat: Any = None
-        # A create was sent, and its outcome is unknown.
+        self.prefixes: list[str] = []
+        # The contender's znode, and then any companion.
+        self.names: list[str] = []
+        # The session that owns them, or 0 if that has to be read; the session that was current at their create.
+        self.owner = self._sender = 0
+        # Znodes with these prefixes may exist, although their names are unknown.
         self._is_unsure = False
         self.token = 0
         self.record: Record | None = None
         # The next contender's name, and the source of its identity.
         self._successor: tuple[str, Neighbour | Response] | None = None
 
+    @property
+    def name(self) -> str:
+        return self.names[0] if self.names else ""
+
     def create(self) -> Response:
-        pattern = _layout.NAMINGS[self._target.recipe][self._target.naming]
-        self.prefix = f"_c_{os.urandom(16).hex()}-{pattern.format(session=self._session.connected_id)}"
-        self._is_unsure, self.stat, self.token, self._successor = True, None, 0, None
-        return self._directory.create_child(self.prefix, self._identity)
+        target, mark = self._target, f"_c_{os.urandom(16).hex()}-"
+        self._sender = self._session.connected_id
+        self.prefixes = _layout.prefixes(target.recipe, target.naming, mark, self._sender, self._line.queue)
+        self._is_unsure, self.owner, self.token, self._successor = True, 0, 0, None
+        return self._directory.create_children(self.prefixes, self._identity)
 
     async def created(self, creation: Response) -> None:
         try:
-            node, self.stat = await creation
+            nodes = await outcome(creation)
         except (exceptions.NoNodeError, exceptions.NoAuthError):
             self._is_unsure = False
             raise
-        self.name, self._is_unsure = node.rpartition("/")[2], False
+        self.names, self._is_unsure = [it.rpartition("/")[2] for it in nodes], False
+        # A transaction returns no stat. A session that is current before and after a request has sent it.
+        self.owner = self._sender if self._session.connected_id == self._sender else 0
         self._line.neighbours[self.name] = Neighbour(self._identity)
 
-    def forget(self) -> None:
+    def forget(self, may_remain: bool = False) -> None:
+        """Pass `may_remain` after a NoNode error, which does not show that both znodes are gone."""
+        self._is_unsure |= may_remain and len(self.names) > 1
         self._line.forget(self.name)
-        self.name = ""
+        self.names = []
 
     async def find(self) -> None:
-        """Looks for the znode of a create whose response was lost. The sync is answered after that create."""
-        if self._is_unsure:
-            await self._directory.sync()
-            try:
-                names, _ = await self._directory.children()
-            except exceptions.NoNodeError:
-                names = []
-            self.name = next((name for name in names if name.startswith(self.prefix)), "")
-            self._is_unsure = False
+        """Looks for the znodes after a lost response or a deletion. The sync is answered after their create."""
+        if not self._is_unsure:
+            return
+        await self._directory.sync()
+        try:
+            children, _ = await self._directory.children()
+            found = [name for prefix in self.prefixes for name in children if name.startswith(prefix)]
+            if len(found) == len(self.prefixes):
+                self.names = found
+            elif found:
+                await self._directory.delete(found)
+        except exceptions.NoNodeError:
+            pass
+        self._is_unsure = False
 
     def find_successor(self) -> bool:
         """Prepares the handover from the latest list. New contenders join behind it, so any list with ours will do."""
@@ -83,9 +102,9 @@ class Place:
             with contextlib.suppress(exceptions.BadVersionError):
                 record = await self._directory.record()
                 if record.holder == self.name:
-                    await self._directory.release(self.name, record.released(record.token, RELEASED, GAVE_UP))
+                    await self._directory.release(self.names, record.released(record.token, RELEASED, GAVE_UP))
                 else:
-                    await self._directory.delete(self.name, record if is_first else None)
+                    await self._directory.delete(self.names, record if is_first else None)
                 self.forget()
                 return
 
@@ -116,7 +135,7 @@ class Place:
     async def _delete(self, may_record: bool) -> None:
         try:
             if not may_record:
-                await self._directory.delete(self.name)
+                await self._directory.delete(self.names)
             elif self.token:
                 await self._release()
             else:
@@ -125,7 +144,9 @@ class Place:
             # Only the record can tell whether an earlier attempt, whose response was lost, has deleted the znode.
             if self._tenure.token and not await self._has_released():
                 self._tenure.lose("the holder's znode is gone, and no release is recorded")
-        self.forget()
+            self.forget(may_remain=bool(self._tenure.loss) or not self._tenure.token)
+        else:
+            self.forget()
 
     async def _release(self) -> None:
         record = await self.take_record()
@@ -134,7 +155,7 @@ class Place:
         # A grant erases the cause, which the history needs. And a successor of an earlier release that is giving up
         # would look like a lost holder, and start a lock delay.
         if not (self._tenure.cause == RELEASED and not record.has_lock_delay and await self._hand_over(record)):
-            await self._directory.release(self.name, record)
+            await self._directory.release(self.names, record)
 
     async def _hand_over(self, record: Record) -> bool:
         """Releases the lock and grants it to the successor in one write. Returns false if there is no successor."""
@@ -147,7 +168,7 @@ class Place:
             if not identity or _layout.REQUEST.match(identity):
                 return False
             grant = record.granted(name, identity, self._session.timeout_s, None)
-            grant = await self._directory.release(self.name, grant)
+            grant = await self._directory.release(self.names, grant)
         except (exceptions.NoNodeError, exceptions.NoAuthError, UnicodeDecodeError):
             return False
         if isinstance(source, Neighbour):

@@ -13,13 +13,13 @@ from ._errors import UnusableClient
 from ._runtime import Runtime
 
 
-def choose_naming(recipe: str, naming: str | None, kazoo_names: bool) -> str:
+def choose_naming(recipe: str, naming: str | None, kazoo_names: bool) -> str | None:
     choices = list(_layout.NAMINGS[recipe])
     if naming is not None and naming not in choices:
         raise ValueError(f"the naming {naming!r} is not valid for this {recipe}: use one of {choices}")
     if kazoo_names and naming not in (None, "kazoo"):
         raise ValueError(f"kazoo_names conflicts with naming={naming!r}: omit one of them")
-    return "kazoo" if kazoo_names else naming or choices[0]
+    return "kazoo" if kazoo_names else naming
 
 
 @dataclass
@@ -27,7 +27,7 @@ class Target:
     client: KazooClient
     path: str
     recipe: str
-    naming: str
+    naming: str | None
     chosen_identity: str | None
     must_exit: bool
     may_leave: bool
@@ -50,6 +50,10 @@ class Target:
     @property
     def identity(self) -> str:
         return self.chosen_identity or f"{socket.gethostname()}:{os.getpid()}"
+
+    @property
+    def has_latch_key(self) -> bool:
+        return self.recipe == _layout.ELECTION and not self.naming
 
     def is_same(self, other: "Target") -> bool:
         """Returns true if both are known to be one znode."""

@@ -5,9 +5,12 @@ import os
 import threading
 from collections.abc import Callable
 from types import FrameType
+from typing import Any
 
+from . import _overrun
 from ._callback import StopCallback
 from ._errors import LockLost, Stopped
+from ._layout import LOCK
 from ._loop import Latch, Signal, log, now, start_thread
 from ._runtime import Runtime
 from ._session import END, STOP
@@ -19,8 +22,27 @@ GAVE_UP = "the contender gave up before its work started"
 SILENT_S = 1.0
 # How long a cancelled caller waits for its release, which then continues in the background.
 _PROMPT_S = 0.25
-# The code with which `quorate lock` reports a lost lock.
-_EXIT_CODE = 123
+
+
+class StopSignal(threading.Event):
+    """An event that notes whether the work has seen it set. The library itself reads `is_sent`."""
+
+    was_seen = False
+
+    @property
+    def is_sent(self) -> bool:
+        return super().is_set()
+
+    def is_set(self) -> bool:
+        return self._note(super().is_set())
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return self._note(super().wait(timeout))
+
+    def _note(self, is_set: bool) -> bool:
+        if is_set:
+            self.was_seen = True
+        return is_set
 
 
 class Tenure:
@@ -33,7 +55,7 @@ class Tenure:
         self.obstacle = "the servers are responding too slowly"
         # The lock is granted or the attempt is over; the contender's znode is deleted.
         self.decided, self.left = Latch(), Latch()
-        self.stopping = threading.Event()
+        self.stopping = StopSignal()
         # The time limit has passed, so the contender must not wait for another one.
         self.is_late = False
         self.has_begun = self.has_ended = False
@@ -41,6 +63,8 @@ class Tenure:
         self.wake = Signal(self.runtime.loop)
         self.on_stop: Callable[[], None] | None = None
         self.callbacks: set[StopCallback] = set()
+        # The calls of `to_thread` that have not returned.
+        self.threads: set[asyncio.Future[Any]] = set()
         # Where the block runs.
         self.event_loop: asyncio.AbstractEventLoop | None = None
         self.frame: FrameType | None = None
@@ -54,13 +78,14 @@ class Tenure:
         self._is_endangered = False
         self.cause = self.reason = self.loss = ""
         self.is_signalled = self.is_overdue = False
-        self._lost_at = 0.0
+        self._signalled_at = self._lost_at = 0.0
+        self._is_cut_short = False
         self._mutex = threading.RLock()
 
     def add_callback(self, function: Callable[[], object]) -> StopCallback:
         with self._mutex:
             callback = StopCallback(function, self.target.path, self.callbacks, self._mutex)
-            if self.stopping.is_set() and not self.has_ended:
+            if self.stopping.is_sent and not self.has_ended:
                 callback._fire()
             return callback
 
@@ -80,6 +105,7 @@ class Tenure:
             if self.cause:
                 return
             self.cause, self.reason, self.is_signalled = cause, reason, True
+            self._signalled_at = now()
             self.signal()
             if self.on_stop:
                 self.on_stop()
@@ -123,7 +149,7 @@ class Tenure:
         return bool(self.loss) or age >= STOP
 
     def _follow(self, outer: "Tenure") -> None:
-        is_due = outer._is_endangered or (outer in self.followed and outer.stopping.is_set())
+        is_due = outer._is_endangered or (outer in self.followed and outer.stopping.is_sent)
         if is_due and not (self.cause or outer.has_ended):
             self.stopped_by = outer
             self.stop("requested", f"the enclosing work under {outer.target.path} is stopping")
@@ -133,20 +159,20 @@ class Tenure:
         self._update()
         if self.loss and not self.is_overdue:
             with self._mutex:
-                self.is_overdue = not self.has_ended and now() - self._lost_at >= self.session.timeout_s / 24
+                due = _overrun.deadline(self._signalled_at, self._lost_at, self.session.timeout_s)
+                self.is_overdue = self._is_running() and now() >= due
             if self.is_overdue:
                 self._report_overrun()
+
+    def _is_running(self) -> bool:
+        """A task of a closed event loop never runs again, but its threads may."""
+        is_dropped = self.event_loop and self.event_loop.is_closed() and not self.threads
+        return self.has_begun and not (self.has_ended or is_dropped)
 
     def _report_overrun(self) -> None:
         message = f"the work under {self.target.path} is still running after its lease has ended: {self.loss}"
         if self.target.must_exit:
-            try:
-                # Standard error may be a full pipe.
-                report = threading.Thread(target=os.write, args=(2, f"{message}; exiting\n".encode()), daemon=True)
-                report.start()
-                report.join(self.session.timeout_s / 100)
-            finally:
-                os._exit(_EXIT_CODE)
+            _overrun.end_process(message, self.session.timeout_s)
         start_thread("log", log.error, "%s", message)
 
     def stop_error(self) -> Stopped:
@@ -163,6 +189,8 @@ class Tenure:
             self.left.open()
             return 0.0
         with self._mutex:
+            # A leader's work is meant to end at the signal.
+            self._is_cut_short = self.target.recipe == LOCK and self.is_signalled and self.stopping.was_seen
             self.check()
             if not self.cause:
                 if not self.has_begun:
@@ -188,7 +216,7 @@ class Tenure:
         return max(0.0, until - self.session.age(self.owner)) * self.session.timeout_s
 
     def conclude(self, error: BaseException | None) -> None:
-        """Decides the result of every entry point: raises if the lock may have been lost before the work ended."""
+        """Decides the result of every entry point: raises unless the work ran to its end while the lock was held."""
         if not self.left.is_open and error is None and not self.loss:
             if self.session.has_ended(self.owner) and self.session.age(self.owner) < 1:
                 self.lose("the session was ended before the release")
@@ -199,3 +227,5 @@ class Tenure:
         if self.loss:
             # A cancellation or an exit must propagate.
             log.error("%s", self.stop_error())
+        elif self._is_cut_short and error is None:
+            raise self.stop_error()
