@@ -7,7 +7,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os/exec"
 	"reflect"
+	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,8 +21,13 @@ import (
 const sampleMark = "260f1c83b97241bf812f9c1234567890"
 
 func TestAnElectionTakesTurnsWithThePlainLock(t *testing.T) {
+	t.Run("default", func(t *testing.T) { takeTurns(t) })
+	t.Run("selector", func(t *testing.T) { takeTurns(t, WithSelectorNames()) })
+}
+
+func takeTurns(t *testing.T, options ...Option) {
 	conn := start(t)
-	election := NewElection(conn, "/lock", WithSelectorNames(), WithIdentity("new"))
+	election := NewElection(conn, "/lock", append(options, WithIdentity("new"))...)
 	checkLeader := func(want *Leader) {
 		if got, err := election.Leader(background); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %v, %v, want %v", got, err, want)
@@ -43,23 +51,24 @@ func TestAnElectionTakesTurnsWithThePlainLock(t *testing.T) {
 	check(t, <-again, nil)
 }
 
-func TestAdviceNamesTheOption(t *testing.T) {
+func TestOnlyAnExplicitNamingCanBeIgnored(t *testing.T) {
 	const curator, marked = "_c_08fab4cc-d29a-44d7-968b-8433dc3bd4fc-", "_c_" + sampleMark + "-"
-	for _, it := range []struct{ other, recipe, pattern, option string }{
-		{curator + "lock-", recipeLock, patternLock, ""},
-		{curator + "lock-", recipeLock, patternKazoo, "WithKazooNames"},
-		{curator + "lock-", recipeElection, patternLatch, "WithSelectorNames"},
-		{curator + "latch-", recipeElection, patternLock, "WithSelectorNames"},
-		{marked + "lock-", recipeElection, patternLatch, "WithSelectorNames"},
-		{marked + "lock-", recipeLock, patternJavaRecipe, "WithJavaRecipeNames"},
-		{marked + "lock-", recipeLock, patternKazoo, ""},
-		{marked + "__lock__", recipeLock, patternLock, ""},
-		{"x-7-", recipeLock, patternLock, ""},
-		{"x-7-", recipeLock, patternKazoo, "WithKazooNames"},
+	for _, it := range []struct {
+		other, pattern string
+		isIgnored      bool
+	}{
+		{curator + "lock-", patternLock, false},
+		{curator + "lock-", patternKazoo, true},
+		{curator + "latch-", patternLock, true},
+		{marked + "lock-", patternJavaRecipe, true},
+		{marked + "latch-0000000000-lock-", patternJavaRecipe, false},
+		{marked + "lock-", patternKazoo, false},
+		{marked + "__lock__", patternLock, false},
+		{"x-7-", patternLock, false},
+		{"x-7-", patternKazoo, true},
 	} {
-		other, _ := parseChild(it.other + "0000000001")
-		if got := other.namingAdvice(it.recipe, it.pattern); !strings.Contains(got, it.option) || it.option == "" && got != "" {
-			t.Errorf("%v: got %q", it, got)
+		if other, _ := parseChild(it.other + "0000000001"); other.mayIgnore(it.pattern) != it.isIgnored || other.mayIgnore(patternDefault) {
+			t.Errorf("%v does not hold", it)
 		}
 	}
 }
@@ -68,11 +77,87 @@ func TestPlainKazooIsReportedOnce(t *testing.T) {
 	conn := start(t)
 	block(t, conn, sampleMark+patternKazoo)
 	lines, logger := captureLog()
+	check(t, NewLock(conn, "/lock", logger).TryRun(background, 0, nil), ErrNotAcquired)
 	for range 2 {
-		check(t, NewLock(conn, "/lock", logger).TryRun(background, 0, nil), ErrNotAcquired)
+		check(t, NewLock(conn, "/lock", logger, WithSelectorNames()).TryRun(background, 0, nil), ErrNotAcquired)
 	}
-	if len(lines) != 1 || !strings.Contains(<-lines, "WithKazooNames") {
+	if len(lines) != 1 || !strings.Contains(<-lines, "WithSelectorNames") {
 		t.Error("want one warning that names the option")
+	}
+}
+
+func TestOnlyTheDefaultNameHasACompanion(t *testing.T) {
+	conn := start(t)
+	for want, option := range map[string]Option{
+		`^_c_\w{32}-lock-\d{10} _c_\w{32}-kazoo-__lock__\d{10}$`: WithIdentity("default"),
+		`^_c_\w{32}-lock-\d{10}$`:                                WithSelectorNames(),
+		`^_c_\w{32}-__lock__\d{10}$`:                             WithKazooNames(),
+	} {
+		check(t, NewLock(conn, "/lock", option).Run(background, func(context.Context, int64) error {
+			names, _, err := conn.Children("/lock")
+			slices.SortFunc(names, func(a, b string) int { return strings.Compare(a[len(a)-10:], b[len(b)-10:]) })
+			if !regexp.MustCompile(want).MatchString(strings.Join(names, " ")) {
+				t.Errorf("got %v, want %s", names, want)
+			}
+			return err
+		}), nil)
+		awaitChildren(conn, 0)
+	}
+}
+
+func TestACandidateJoinsAgainIfALatchWouldMisplaceIt(t *testing.T) {
+	conn := start(t)
+	election := NewElection(conn, "/lock")
+	check(t, election.Run(background, nothing), nil)
+	latch := create(t, conn, "/lock/latch-", "", zk.FlagEphemeralSequential)
+	result := spawn(func() error { return election.Run(background, nothing) })
+	eventually(func() bool {
+		return strings.Contains(slices.Min(awaitChildren(conn, 2)), "-latch-"+latch[len(latch)-10:]+"-lock-")
+	})
+	check(t, errors.Join(conn.Delete(latch, -1), <-result, conn.Delete("/lock", -1)), nil)
+	// The last key now exceeds every number.
+	create(t, conn, "/lock", "", zk.FlagPersistent)
+	check(t, election.Run(background, func(context.Context, int64) error {
+		if name := awaitChildren(conn, 1)[0]; !strings.HasSuffix(name, "-latch-0000000000-lock-0000000002") {
+			t.Errorf("got %s", name)
+		}
+		return nil
+	}), nil)
+}
+
+func TestAWaiterJoinsAgainAndAHolderStopsIfOneZnodeOfItsPairIsDeleted(t *testing.T) {
+	conn := start(t)
+	for _, deletesCompanion := range []bool{false, true} {
+		deleteOne := func() error {
+			names, _, err := conn.Children("/lock")
+			at := slices.IndexFunc(names, func(it string) bool { return it[0] == '_' && isCompanion(it) == deletesCompanion })
+			return errors.Join(err, conn.Delete("/lock/"+names[at], -1))
+		}
+		unblock := block(t, conn, "lock-")
+		result := spawn(func() error {
+			return NewLock(conn, "/lock").Run(background, func(ctx context.Context, _ int64) error {
+				if _, stat, _ := conn.Get("/lock"); stat.NumChildren != 2 || deleteOne() != nil {
+					t.Error("the holder does not have exactly one pair")
+				}
+				return untilStopped(ctx)
+			})
+		})
+		awaitChildren(conn, 2)
+		check(t, deleteOne(), nil)
+		unblock()
+		check(t, <-result, ErrLost)
+		awaitChildren(conn, 0)
+		check(t, conn.Delete("/lock", -1), nil)
+	}
+}
+
+func TestAdviceQuotesThePath(t *testing.T) {
+	const path = "/it's a $lock; *"
+	_, err := parseRecord(path, recipeLock, []byte("10.0.0.7"), 0, 0)
+	command := strings.Split(err.Error(), "`")[1]
+	words, err := exec.Command("sh", "-c", "printf '%s|' "+command).Output()
+	if check(t, err, nil); string(words) != "quorate|set|"+path+"||" {
+		t.Errorf("got %s", words)
 	}
 }
 

@@ -37,10 +37,13 @@ type contender struct {
 	obstacle       atomic.Pointer[error]
 	hasSeenAnother bool
 
-	mark, name string
+	// companion is empty with an explicit naming.
+	mark, name, companion string
+	// prefixes has the names of the last create, without their numbers.
+	prefixes []string
 	// owner is the session of the contender's znode, or 0 if that has to be read.
 	owner int64
-	// isUnsure is true if a create was sent, and its outcome is unknown.
+	// isUnsure is true if znodes with these prefixes may exist, although their names are unknown.
 	isUnsure  bool
 	granted   grant
 	record    *record
@@ -88,6 +91,23 @@ func (c *contender) run() {
 
 func (c *contender) node() string { return c.path + "/" + c.name }
 
+// forget follows a NoNode error, which does not show that both znodes of a pair are gone.
+func (c *contender) forget() {
+	c.isUnsure = c.isUnsure || c.companion != ""
+	c.setNames(nil)
+}
+
+// setNames takes the contender's znode and any companion, as names or paths.
+func (c *contender) setNames(nodes []string) {
+	c.name, c.companion = "", ""
+	if len(nodes) > 0 {
+		c.name = path.Base(nodes[0])
+	}
+	if len(nodes) > 1 {
+		c.companion = path.Base(nodes[1])
+	}
+}
+
 func (c *contender) acquire() error {
 	for !isClosed(c.ended) {
 		if isClosed(c.session.closed) {
@@ -99,7 +119,7 @@ func (c *contender) acquire() error {
 		case err == nil, err == zk.ErrBadVersion:
 		case err == zk.ErrNoNode:
 			// The lock's znode or ours was deleted.
-			c.name = ""
+			c.forget()
 			c.line.isChecked.Store(false)
 		case isTransient(err):
 			if c.hasSeenAnother && c.limit > 0 && c.remaining() <= 0 {
@@ -150,10 +170,12 @@ func (c *contender) advance() (bool, error) {
 	c.record = v.record
 	place := v.placeOf(c.name)
 	switch {
-	case place < 0 || c.session.hasEnded(c.owner):
+	case place < 0 || c.companion != "" && !slices.Contains(v.names, c.companion) || c.session.hasEnded(c.owner):
 		return false, c.withdraw()
-	case strings.HasPrefix(c.name, prefixOf(c.mark, c.pattern, c.owner)+"-"):
+	case strings.HasPrefix(c.name, c.prefixes[0]+"-"):
 		return false, fmt.Errorf("%w: the sequence numbers of %s have overflowed: delete it while it is idle", ErrIncompatiblePath, c.path)
+	case c.recipe == recipeElection && c.pattern == patternDefault && !v.queue[place].isInLatchOrder(v.queue[:place]):
+		return false, c.withdraw()
 	case place > 0:
 		return false, c.waitBehind(v.queue[place-1])
 	case c.confirm(c.owner):
@@ -184,11 +206,11 @@ func (c *contender) join() (v view, err error) {
 			return v, err
 		}
 	}
-	request := c.creation(session)
-	var node string
+	requests := c.creations(session)
+	var results []zk.MultiResponse
 	var createErr error
-	v, err = c.survey(func() { node, createErr = c.conn.Create(request.Path, request.Data, request.Flags, request.Acl) })
-	c.noteCreation(node, session, createErr)
+	v, err = c.survey(func() { results, createErr = c.multi(requests...) })
+	c.noteCreation(results, session, createErr)
 	if err == zk.ErrNoNode {
 		// The reads may have preceded the create, so this does not show that the new znode is gone.
 		err = nil
@@ -196,19 +218,39 @@ func (c *contender) join() (v view, err error) {
 	return v, cmp.Or(createErr, err)
 }
 
-func (c *contender) creation(session int64) *zk.CreateRequest {
-	node := c.path + "/" + prefixOf(c.mark, c.pattern, session)
-	return &zk.CreateRequest{Path: node, Data: []byte(c.identity), Acl: c.acl, Flags: zk.FlagEphemeralSequential}
+// creations returns the requests that one transaction must contain.
+func (c *contender) creations(session int64) (requests []any) {
+	c.prefixes = prefixesOf(c.mark, c.recipe, c.pattern, session, c.line.latchKey.Load())
+	for _, prefix := range c.prefixes {
+		node := c.path + "/" + prefix
+		requests = append(requests, &zk.CreateRequest{Path: node, Data: []byte(c.identity), Acl: c.acl, Flags: zk.FlagEphemeralSequential})
+	}
+	return requests
 }
 
-// noteCreation takes the result of a create. The session is the one that the connection had before it.
-func (c *contender) noteCreation(node string, session int64, err error) {
+// noteCreation takes the results of a transaction that ends with the creations. The session is the one that the connection
+// had before it.
+func (c *contender) noteCreation(results []zk.MultiResponse, session int64, err error) {
 	c.isUnsure, c.owner, c.granted, c.record = err != nil && err != zk.ErrNoNode, 0, grant{}, nil
-	if err == nil {
-		if c.name = path.Base(node); c.conn.SessionID() == session {
-			c.owner = session
-		}
+	if err != nil {
+		return
 	}
+	var nodes []string
+	for _, it := range results[len(results)-len(c.prefixes):] {
+		nodes = append(nodes, it.String)
+	}
+	if c.setNames(nodes); c.conn.SessionID() == session {
+		c.owner = session
+	}
+}
+
+// multi returns one result for each request, or an error.
+func (c *contender) multi(requests ...any) ([]zk.MultiResponse, error) {
+	results, err := c.conn.Multi(requests...)
+	if err == nil && len(results) != len(requests) {
+		err = zk.ErrAPIError
+	}
+	return results, err
 }
 
 // take obtains the token of a contender that is first.
@@ -219,7 +261,7 @@ func (c *contender) take(v view, isNew bool) (isGranted bool, err error) {
 		// The previous holder has written our grant, or the response to our own write was lost.
 		token = r.token()
 	case isNew && len(v.queue) == 1 && v.listed.Mzxid == r.mzxid && r.admits(v.listed.Pzxid):
-		// go-zookeeper's create returns no czxid. The pzxid equals it, unless another child has just come or gone, and is valid
+		// A transaction returns no czxid. The pzxid equals it, unless another child has just come or gone, and is valid
 		// even then: every earlier holder had its token before its znode was deleted, and no later one has a znode yet.
 		token = v.listed.Pzxid
 	default:
@@ -247,15 +289,19 @@ func (c *contender) survey(first func()) (view, error) {
 		c.line.isChecked.Store(err == nil)
 		c.obstacle.Store(&errNoResponse)
 	}
+	if err == nil {
+		c.line.latchKey.Store(highestKey(v.queue))
+	}
 	for _, it := range v.queue {
-		if advice := it.namingAdvice(c.recipe, c.pattern); advice != "" && !c.line.hasWarned.Swap(true) {
-			c.log().Warn("a contender of another library may not wait for this one: "+advice, "path", c.path, "contender", it.name)
+		if it.mayIgnore(c.pattern) && !c.line.hasWarned.Swap(true) {
+			c.log().Warn("a contender of another library may not wait for this one: remove "+optionOf[c.pattern], "path", c.path, "contender", it.name)
 		}
 	}
 	return v, err
 }
 
-// find looks for the znode of a create whose response was lost. The sync is answered after that create.
+// find looks for the znodes after a lost response or a deletion, and deletes the remainder of a pair. The sync is answered
+// after their create.
 func (c *contender) find() error {
 	if !c.isUnsure {
 		return nil
@@ -267,8 +313,18 @@ func (c *contender) find() error {
 	if err != nil && err != zk.ErrNoNode {
 		return err
 	}
-	if at := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, c.mark) }); at >= 0 {
-		c.name = names[at]
+	var found []string
+	for _, prefix := range c.prefixes {
+		if at := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, prefix) }); at >= 0 {
+			found = append(found, names[at])
+		}
+	}
+	if len(found) == len(c.prefixes) {
+		c.setNames(found)
+	} else if len(found) > 0 {
+		if err := c.conn.Delete(c.path+"/"+found[0], -1); err != nil && err != zk.ErrNoNode {
+			return err
+		}
 	}
 	c.isUnsure = false
 	return nil
@@ -329,11 +385,11 @@ func (c *contender) update(r *record) any {
 
 // write stores the record, provided that the contender's znode exists.
 func (c *contender) write(r *record) (*record, error) {
-	results, err := c.conn.Multi(&zk.CheckVersionRequest{Path: c.node(), Version: -1}, c.update(r))
+	results, err := c.multi(&zk.CheckVersionRequest{Path: c.node(), Version: -1}, c.update(r))
 	if err != nil {
 		return nil, err
 	}
-	if len(results) != 2 || results[1].Stat == nil {
+	if results[1].Stat == nil {
 		return nil, zk.ErrAPIError
 	}
 	return &record{r.recipe, r.fields, results[1].Stat.Version, results[1].Stat.Mzxid}, nil

@@ -17,7 +17,9 @@ const readsMax = 32
 
 // A view is the result of two concurrent reads. The record may be older or newer than the list.
 type view struct {
-	queue  []child
+	queue []child
+	// names also has the companions.
+	names  []string
 	listed *zk.Stat
 	record *record
 }
@@ -51,6 +53,7 @@ func (t *target) look(l *line, first func()) (v view, err error) {
 	if names, err = t.withoutNested(l, names); err != nil {
 		return v, err
 	}
+	v.names = names
 	v.queue, err = queueOf(t.path, names, v.record)
 	return v, err
 }

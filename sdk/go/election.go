@@ -19,7 +19,7 @@ type Election struct {
 
 // NewElection returns a candidate for the election at path, which is created when it is first used.
 func NewElection(conn *zk.Conn, path string, options ...Option) *Election {
-	return &Election{target: newTarget(conn, path, recipeElection, patternLatch, options)}
+	return &Election{target: newTarget(conn, path, recipeElection, options)}
 }
 
 // Run calls work once for each term, and campaigns again after a stop signal.

@@ -17,7 +17,7 @@ func (c *contender) hold() {
 	}
 	go c.supervise()
 	// A watch that has not fired is kept, because go-zookeeper cannot remove one.
-	var nodeChanged, recordChanged <-chan zk.Event
+	var nodeChanged, companionChanged, recordChanged <-chan zk.Event
 	isRecorded := false
 	for !isClosed(c.ended) && !isClosed(c.session.closed) {
 		var err error
@@ -28,6 +28,9 @@ func (c *contender) hold() {
 		case nodeChanged == nil:
 			data, _, nodeChanged, err = c.conn.GetW(c.node())
 			request = string(data)
+		case companionChanged == nil && c.companion != "":
+			// kazoo would take the lock if only the companion were deleted.
+			_, _, companionChanged, err = c.conn.GetW(c.path + "/" + c.companion)
 		case recordChanged == nil && c.recipe == recipeElection:
 			data, stat, recordChanged, err = c.conn.GetW(c.path)
 			if c.record, err = c.parse(data, stat, err); err == nil {
@@ -41,6 +44,8 @@ func (c *contender) hold() {
 			select {
 			case <-nodeChanged:
 				nodeChanged = nil
+			case <-companionChanged:
+				companionChanged = nil
 			case <-recordChanged:
 				recordChanged = nil
 			case <-c.ended:

@@ -26,6 +26,16 @@ func incompatible(path, why string) error {
 	return fmt.Errorf("%w: %s %s: choose another path", ErrIncompatiblePath, path, why)
 }
 
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// shellWord quotes text so that a POSIX shell reads it as one argument.
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
 // revocation returns the reason to stop if request asks the holder to release, or else an empty string.
 func revocation(request string) string {
 	if match := requestPattern.FindStringSubmatch(request); match != nil && match[1] == "REVOKE" {
@@ -55,7 +65,7 @@ func parseRecord(path, recipe string, data []byte, version int32, mzxid int64) (
 	}
 	if json.Unmarshal(data, &r.fields) != nil || r.fields["recipe"] == nil {
 		return nil, fmt.Errorf("%w: %s holds data that is not a lock's record, such as the address that Curator stores: "+
-			"if nothing needs that data, clear it with `quorate set %s ''`", ErrIncompatiblePath, path, path)
+			"if nothing needs that data, clear it with `quorate set %s ''`", ErrIncompatiblePath, path, shellWord(path))
 	}
 	if found := field[string](r, "recipe"); found != recipe {
 		return nil, incompatible(path, "is used by the recipe "+found+", not "+recipe)

@@ -15,6 +15,16 @@ type samples struct {
 		Name, Is string
 		Number   int64
 	}
+	Companions []struct {
+		Name string
+		Is   bool
+	}
+	LatchKeys []struct {
+		Why, Own string
+		Ahead    []string
+		Key      int64
+		Stays    bool
+	}
 	Records []struct{ Data, Is string }
 	Release struct {
 		Before          string
@@ -52,6 +62,24 @@ func TestChildrenAreClassified(t *testing.T) {
 		}
 		if found != sample.Is || number != sample.Number {
 			t.Errorf("%v: got %s %d", sample, found, number)
+		}
+	}
+}
+
+func TestACompanionIsNotAContender(t *testing.T) {
+	for _, sample := range readSamples(t).Companions {
+		if queue, err := queueOf("/lock", []string{sample.Name}, &record{recipe: recipeLock}); err != nil || (len(queue) == 0) != sample.Is {
+			t.Errorf("%v: got %v, %v", sample, queue, err)
+		}
+	}
+}
+
+func TestACandidateStaysOnlyIfALatchFindsTheSameOrder(t *testing.T) {
+	for _, sample := range readSamples(t).LatchKeys {
+		ahead, err := queueOf("/leader", sample.Ahead, &record{recipe: recipeElection})
+		own, _ := parseChild(sample.Own)
+		if err != nil || highestKey(ahead) != sample.Key || own.isInLatchOrder(ahead) != sample.Stays {
+			t.Errorf("%s: got key %d, %v", sample.Why, highestKey(ahead), err)
 		}
 	}
 }

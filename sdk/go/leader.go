@@ -68,7 +68,7 @@ func (t *target) readLeader() (*Leader, error) {
 	}
 	// A Quorate candidate leads only once it is recorded. With selector names, it may look like go-zookeeper's Lock.
 	first := v.queue[0]
-	if first.mark() != "" && first.pattern != patternLock {
+	if first.mark() != "" && (first.pattern != patternLock || first.key() >= 0) {
 		return nil, nil
 	}
 	identity, _, err := t.session.conn.Get(t.path + "/" + first.name)

@@ -29,6 +29,8 @@ type line struct {
 	// isChecked is true while the path is known to exist and to belong to this recipe.
 	isChecked atomic.Bool
 	hasWarned atomic.Bool
+	// latchKey is the highest key in the last list of children.
+	latchKey atomic.Int64
 	// persistent has the children that only look like contenders. A stored map does not change.
 	persistent atomic.Pointer[map[string]bool]
 

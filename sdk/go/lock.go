@@ -34,7 +34,7 @@ type Lock struct{ target *target }
 
 // NewLock returns the lock at path, which is created when it is first used.
 func NewLock(conn *zk.Conn, path string, options ...Option) *Lock {
-	return &Lock{newTarget(conn, path, recipeLock, patternLock, options)}
+	return &Lock{newTarget(conn, path, recipeLock, options)}
 }
 
 // Run waits for the lock, calls work, and releases the lock once work has returned.

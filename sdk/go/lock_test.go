@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -37,14 +38,18 @@ func check(t *testing.T, err, want error) {
 	}
 }
 
-// awaitChildren relies on the time limit of `go test`.
+// awaitChildren returns the contenders, once there are count of them. A count of 0 also waits until no companion is left.
+// It relies on the time limit of `go test`.
 func awaitChildren(conn *zk.Conn, count int) []string {
 	for ; ; time.Sleep(10 * time.Millisecond) {
-		if names, _, err := conn.Children("/lock"); err == nil && len(names) == count {
+		names, _, err := conn.Children("/lock")
+		if names = slices.DeleteFunc(names, func(it string) bool { return count > 0 && isCompanion(it) }); err == nil && len(names) == count {
 			return names
 		}
 	}
 }
+
+func isCompanion(name string) bool { return strings.Contains(name, "-kazoo-__lock__") }
 
 func nothing(context.Context, int64) error { return nil }
 

@@ -18,7 +18,11 @@ const (
 	patternLatch      = "latch-"
 	patternKazoo      = "__lock__"
 	patternJavaRecipe = "x-"
-	markDigits        = 32
+	// Without a pattern of its own, a contender has a companion, which kazoo waits for.
+	patternDefault  = ""
+	companionEnding = "kazoo-" + patternKazoo
+	markDigits      = 32
+	keyDigits       = 10
 )
 
 // patterns precede the sequence number. Locks and elections both use those without a recipe.
@@ -60,6 +64,37 @@ func isMark(text string) bool {
 	return len(text) == markDigits && strings.Trim(text, "0123456789abcdefABCDEF") == ""
 }
 
+// key returns the number by which Curator's LeaderLatch sorts the child, or -1 if it has none.
+func (c child) key() int64 {
+	at := strings.LastIndex(c.name, patternLatch)
+	if start := at + len(patternLatch); at >= 0 && len(c.name) >= start+keyDigits {
+		if key, err := strconv.ParseUint(c.name[start:start+keyDigits], 10, 63); err == nil {
+			return int64(key)
+		}
+	}
+	return -1
+}
+
+// highestKey ignores a key that exceeds its child's number. That candidate never leads, and copying its key would make
+// every other candidate join again.
+func highestKey(queue []child) (highest int64) {
+	for _, it := range queue {
+		if key := it.key(); key <= it.number {
+			highest = max(highest, key)
+		}
+	}
+	return highest
+}
+
+// isInLatchOrder returns true if a LeaderLatch sorts the candidate behind those ahead of it, and before all later children.
+func (c child) isInLatchOrder(ahead []child) bool {
+	return highestKey(ahead) <= c.key() && c.key() <= c.number
+}
+
+func (c child) isCompanion() bool {
+	return c.mark() != "" && c.pattern == patternKazoo && strings.HasPrefix(c.name, "_c_"+c.mark()+"-"+companionEnding)
+}
+
 // parseChild returns false for a name without a sequence number.
 func parseChild(name string) (child, bool) {
 	digits := min(len(name)-len(strings.TrimRight(name, "0123456789")), 10)
@@ -93,7 +128,7 @@ func isAmbiguous(name string) bool {
 	return isNumbered && it.pattern == "" || isMark(name)
 }
 
-// queueOf returns the numbered children in order. It fails if a child belongs to another recipe.
+// queueOf returns the numbered children in order, except companions. It fails if a child belongs to another recipe.
 func queueOf(path string, names []string, r *record) ([]child, error) {
 	queue := make([]child, 0, len(names))
 	for _, name := range names {
@@ -101,7 +136,7 @@ func queueOf(path string, names []string, r *record) ([]child, error) {
 			return nil, incompatible(path, "is used by a semaphore or lease (its child "+name+")")
 		}
 		it, isNumbered := parseChild(name)
-		if !isNumbered {
+		if !isNumbered || it.isCompanion() {
 			continue
 		}
 		// A misplaced Quorate contender withdraws when it finds the record, so it is only waited for.
@@ -114,40 +149,35 @@ func queueOf(path string, names []string, r *record) ([]child, error) {
 	return queue, nil
 }
 
-// namingAdvice returns what to change if this contender may not wait for one with the given pattern, or else an empty string.
-func (c child) namingAdvice(recipe, pattern string) string {
-	if c.pattern == pattern {
-		return ""
-	}
-	isForeign := c.mark() == ""
-	remove := map[string]string{
-		patternLock: "WithSelectorNames", patternKazoo: "WithKazooNames", patternJavaRecipe: "WithJavaRecipeNames",
-	}[pattern]
-	needsLockNames := false
-	switch {
-	case c.pattern == patternKazoo && isForeign:
-		return "use WithKazooNames"
-	case c.pattern == patternLatch && isForeign:
-		return "remove " + remove
-	case c.pattern == patternLock:
-		// go-zookeeper marks its names as Quorate does, and also understands kazoo's.
-		needsLockNames = isForeign || pattern != patternKazoo
-	case strings.HasPrefix(c.name, patternJavaRecipe):
-		needsLockNames = pattern != patternLock && pattern != patternJavaRecipe
-	}
-	switch {
-	case !needsLockNames:
-		return ""
-	case recipe == recipeElection:
-		return "use WithSelectorNames"
-	}
-	return "remove " + remove
+// optionOf has the option that selects each explicit pattern.
+var optionOf = map[string]string{
+	patternLock: "WithSelectorNames", patternKazoo: "WithKazooNames", patternJavaRecipe: "WithJavaRecipeNames",
 }
 
-// prefixOf returns the name to which the server appends the sequence number.
-func prefixOf(mark, pattern string, session int64) string {
-	if pattern == patternJavaRecipe {
-		return fmt.Sprintf("%s%s%d-", mark, pattern, session)
+// mayIgnore returns true if this contender may not wait for one with the given pattern.
+func (c child) mayIgnore(pattern string) bool {
+	isForeign := c.mark() == ""
+	switch {
+	case pattern == patternDefault || c.pattern == pattern:
+		return false
+	case c.pattern == patternLock:
+		// go-zookeeper marks its names as Quorate does, except for a key, and also understands kazoo's.
+		return isForeign || pattern != patternKazoo && c.key() < 0
+	case c.pattern == patternKazoo || c.pattern == patternLatch:
+		return isForeign
 	}
-	return mark + pattern
+	return strings.HasPrefix(c.name, patternJavaRecipe) && pattern == patternKazoo
+}
+
+// prefixesOf returns the names to which the server appends sequence numbers: the contender's, and then any companion's.
+func prefixesOf(mark, recipe, pattern string, session, key int64) []string {
+	switch {
+	case pattern == patternJavaRecipe:
+		return []string{fmt.Sprintf("%s%s%d-", mark, pattern, session)}
+	case pattern != patternDefault:
+		return []string{mark + pattern}
+	case recipe == recipeElection:
+		return []string{fmt.Sprintf("%s%s%0*d-%s", mark, patternLatch, keyDigits, key, patternLock), mark + companionEnding}
+	}
+	return []string{mark + patternLock, mark + companionEnding}
 }

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"regexp"
+	"slices"
 	"sync/atomic"
 
 	"github.com/go-zookeeper/zk"
@@ -22,11 +23,11 @@ func WithIdentity(identity string) Option { return func(t *target) { t.identity 
 // WithACL sets the ACL of the znodes that are created. The default is open to all.
 func WithACL(acl []zk.ACL) Option { return func(t *target) { t.acl = acl } }
 
-// WithKazooNames makes the lock exclude kazoo's own Lock instead of Curator's.
+// WithKazooNames uses only the names that kazoo and go-zookeeper wait for. Without a naming option, Curator waits too.
 func WithKazooNames() Option { return func(t *target) { t.pattern = patternKazoo } }
 
-// WithSelectorNames makes an election share its path with go-zookeeper's Lock and Curator's LeaderSelector, instead of
-// Curator's LeaderLatch. A Lock has these names by default.
+// WithSelectorNames uses only the names that go-zookeeper's Lock and Curator's InterProcessMutex and LeaderSelector wait for.
+// Without a naming option, kazoo and Curator's LeaderLatch wait too.
 func WithSelectorNames() Option { return func(t *target) { t.pattern = patternLock } }
 
 // WithJavaRecipeNames uses the names of WriteLock in ZooKeeper's own recipes. Curator, kazoo and go-zookeeper cannot share the path.
@@ -47,8 +48,11 @@ func WithLeaveSilentServer(isEnabled bool) Option {
 // WithLogger sets the logger for warnings and overruns. The default is slog.Default().
 func WithLogger(logger *slog.Logger) Option { return func(t *target) { t.logger = logger } }
 
-// WithExitOnOverrun makes the process exit with code 123 if work is still running when its lease has ended.
-func WithExitOnOverrun() Option { return func(t *target) { t.mustExit = true } }
+// WithExitOnOverrun sets whether the process exits with code 123 if work is still running when its lease has ended.
+// The default is true, as is a call without an argument. Pass false only if the store checks tokens; an overrun is then logged.
+func WithExitOnOverrun(isEnabled ...bool) Option {
+	return func(t *target) { t.mustExit = !slices.Contains(isEnabled, false) }
+}
 
 // target is a lock or election, and the options with which this process contends for it.
 type target struct {
@@ -67,8 +71,8 @@ func (t *target) log() *slog.Logger { return cmp.Or(t.logger, slog.Default()) }
 
 var validPath = regexp.MustCompile(`^(/[^/]+)+$`)
 
-func newTarget(conn *zk.Conn, path, recipe, pattern string, options []Option) *target {
-	t := &target{path: path, recipe: recipe, pattern: pattern, acl: zk.WorldACL(zk.PermAll), leavesSilentServer: true}
+func newTarget(conn *zk.Conn, path, recipe string, options []Option) *target {
+	t := &target{path: path, recipe: recipe, acl: zk.WorldACL(zk.PermAll), mustExit: true, leavesSilentServer: true}
 	for _, option := range options {
 		option(t)
 	}

@@ -1,6 +1,6 @@
 package quorate
 
-// Deletes a contender's znode. One transaction releases the lock, grants it to the successor, and queues the next waiter of the line.
+// Deletes a contender's znodes. One transaction releases the lock, grants it to the successor, and queues the next waiter of the line.
 
 import (
 	"time"
@@ -70,9 +70,7 @@ func (c *contender) leave() {
 			err = c.delete(mayRecord)
 		}
 		switch {
-		case err == nil:
-			return
-		case err == zk.ErrBadVersion:
+		case err == nil, err == zk.ErrBadVersion:
 		case isTransient(err):
 			await(c.session.closed, retryPause)
 		case mayRecord:
@@ -102,9 +100,12 @@ func (c *contender) delete(mayRecord bool) (err error) {
 	}
 	var r *record
 	if !mayRecord {
-		err = c.conn.Delete(c.node(), -1)
+		_, err = c.deleteWith()
 	} else if r, err = c.takeRecord(); err == nil {
 		err = c.release(r)
+	}
+	if err == nil {
+		c.setNames(nil)
 	}
 	if err != zk.ErrNoNode {
 		return err
@@ -115,11 +116,20 @@ func (c *contender) delete(mayRecord bool) (err error) {
 	}
 	if err != nil || !r.hasRelease(c.granted.token) {
 		c.loseIfHeld("the holder's znode is gone, and no release is recorded")
+		c.forget()
 	}
+	c.setNames(nil)
 	return nil
 }
 
-func (c *contender) deletion() any { return &zk.DeleteRequest{Path: c.node(), Version: -1} }
+// deleteWith deletes the contender and any companion, in one transaction with further requests.
+func (c *contender) deleteWith(requests ...any) ([]zk.MultiResponse, error) {
+	deletions := []any{&zk.DeleteRequest{Path: c.node(), Version: -1}}
+	if c.companion != "" {
+		deletions = append(deletions, &zk.DeleteRequest{Path: c.path + "/" + c.companion, Version: -1})
+	}
+	return c.multi(append(deletions, requests...)...)
+}
 
 func (c *contender) release(r *record) error {
 	if r.holder() != c.name {
@@ -139,24 +149,17 @@ func (c *contender) release(r *record) error {
 		// A separate create would delay the successor's reads, because a session's requests are answered in order.
 		if next = c.line.replace(false); next != nil {
 			c.isReplaced = true
-			extras = append(extras, next.creation(c.owner))
+			extras = append(extras, next.creations(c.owner)...)
 		}
 	}
-	results, err := c.conn.Multi(append([]any{c.deletion(), c.update(r)}, extras...)...)
-	if err == nil && len(results) != 2+len(extras) {
-		err = zk.ErrAPIError
-	}
+	results, err := c.deleteWith(append([]any{c.update(r)}, extras...)...)
 	if next != nil {
-		var node string
-		if err == nil {
-			node = results[len(results)-1].String
-		}
-		next.noteCreation(node, c.owner, err)
+		next.noteCreation(results, c.owner, err)
 		go next.run()
 	}
 	if len(extras) > 0 && err != nil && err != zk.ErrBadVersion && !isTransient(err) {
 		c.successor = successor{}
-		_, err = c.conn.Multi(c.deletion(), c.update(released))
+		_, err = c.deleteWith(c.update(released))
 	}
 	return err
 }
@@ -174,14 +177,16 @@ func (c *contender) withdraw() error {
 		if r.holder() == c.name {
 			condition = c.update(r.released(r.token(), "released", "the contender had stopped waiting"))
 		}
-		_, err = c.conn.Multi(c.deletion(), condition)
+		_, err = c.deleteWith(condition)
 	}
 	if err != nil && err != zk.ErrNoNode && !isTransient(err) {
-		err = c.conn.Delete(c.node(), -1)
+		_, err = c.deleteWith()
 	}
-	if err != nil && err != zk.ErrNoNode {
+	if err == zk.ErrNoNode {
+		c.forget()
+	} else if err != nil {
 		return err
 	}
-	c.name = ""
+	c.setNames(nil)
 	return nil
 }

@@ -19,7 +19,8 @@ const (
 	causeUnconfirmed = "unconfirmed"
 	noLimit          = time.Duration(math.MaxInt64)
 	// exitCode is the code with which `quorate lock` reports a lost lock.
-	exitCode = 123
+	exitCode      = 123
+	overrunAdvice = "make the work obey its context sooner, or pass WithExitOnOverrun(false) if its store checks tokens"
 	// deadlineGrace is how long a call waits for its release even if the caller's deadline has passed.
 	deadlineGrace = 100 * time.Millisecond
 )
@@ -46,7 +47,7 @@ type tenure struct {
 	grant                   grant
 	cause, reason, loss     string
 	isSignalled, hasStarted bool
-	lostAt                  time.Duration
+	signalledAt, lostAt     time.Duration
 }
 
 func newTenure(ctx context.Context, target *target) *tenure {
@@ -137,7 +138,7 @@ func (t *tenure) locked(change func()) {
 // stop sends the stop signal. The first reason counts.
 func (t *tenure) stop(cause, reason string) {
 	if t.cause == "" {
-		t.cause, t.reason, t.isSignalled = cause, reason, true
+		t.cause, t.reason, t.isSignalled, t.signalledAt = cause, reason, true, now()
 		t.cancel(t.stopError())
 	}
 }
@@ -192,13 +193,15 @@ func (t *tenure) supervise() {
 		t.locked(func() {
 			t.check()
 			loss = t.loss
-			t.isOverdue.Store(loss != "" && now()-t.lostAt >= t.session.timeout()/24 && !isClosed(t.ended))
+			// After a pause, the loss is long past, but the signal is new.
+			due := max(t.lostAt+t.session.timeout()/24, t.signalledAt+t.session.timeout()/4)
+			t.isOverdue.Store(loss != "" && now() >= due && t.hasStarted && !isClosed(t.ended))
 		})
 	}
 	if t.mustExit {
 		// Standard error may be a full pipe.
 		time.AfterFunc(t.session.timeout()/100, func() { os.Exit(exitCode) })
-		fmt.Fprintf(os.Stderr, "the work under %s is still running after its lease has ended: %s; exiting\n", t.path, loss)
+		fmt.Fprintf(os.Stderr, "the work under %s is still running after its lease has ended: %s; exiting: %s\n", t.path, loss, overrunAdvice)
 		os.Exit(exitCode)
 	}
 	t.log().Error("the work is still running after its lease has ended", "path", t.path, "reason", loss)

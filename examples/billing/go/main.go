@@ -112,8 +112,7 @@ func run() error {
 	}
 	defer conn.Close() // only after the requests and the leader's work have ended
 
-	// These names let the election share its path with go-zookeeper's Lock.
-	s := &service{db, conn, quorate.NewElection(conn, "/billing/leader", quorate.WithSelectorNames())}
+	s := &service{db, conn, quorate.NewElection(conn, "/billing/leader")}
 	http.HandleFunc("POST /orders/{order}/pay", s.postPayment)
 	http.HandleFunc("GET /leader", s.getLeader)
 	http.HandleFunc("GET /livez", s.getLiveness)

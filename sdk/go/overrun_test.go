@@ -1,0 +1,134 @@
+//go:build unix
+
+package quorate
+
+// Work that outlives its lease ends its process, and healthy work does not. Each holder is a copy of the test binary.
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"quorate/sdk/go/quoratetest"
+)
+
+const holderTimeout = 10 * time.Second
+
+// The exit codes of a holder whose Run has returned.
+const hasSucceeded, hasFailed = 0, 3
+
+func TestMain(m *testing.M) {
+	kind := os.Getenv("HOLDER")
+	if kind == "" {
+		os.Exit(m.Run())
+	}
+	conn, _, _ := zk.Connect(os.Args[1:], holderTimeout, zk.WithLogInfo(false))
+	options := map[string][]Option{"explicit": {WithExitOnOverrun()}, "opt-out": {WithExitOnOverrun(false)}}[kind]
+	if NewLock(conn, "/lock", options...).Run(background, func(ctx context.Context, _ int64) error {
+		fmt.Println("started")
+		if cleanUp, err := time.ParseDuration(kind); err == nil {
+			<-ctx.Done()
+			time.Sleep(cleanUp)
+			return nil
+		}
+		_, err := io.ReadAll(os.Stdin)
+		return err
+	}) != nil {
+		os.Exit(hasFailed)
+	}
+	os.Exit(hasSucceeded)
+}
+
+type holder struct {
+	*exec.Cmd
+	input  io.Closer
+	stderr *bufio.Scanner
+}
+
+// startHolder returns once the work has started. If kind is a duration, the work obeys its context after that time.
+// Otherwise, it runs until its input is closed.
+func startHolder(t *testing.T, servers []string, kind string) holder {
+	command := exec.Command(os.Args[0], servers...)
+	command.Env = append(os.Environ(), "HOLDER="+kind)
+	input, _ := command.StdinPipe()
+	stdout, _ := command.StdoutPipe()
+	stderr, _ := command.StderrPipe()
+	check(t, command.Start(), nil)
+	t.Cleanup(func() { _ = command.Process.Kill() })
+	_, err := bufio.NewReader(stdout).ReadString('\n')
+	check(t, err, nil)
+	return holder{command, input, bufio.NewScanner(stderr)}
+}
+
+func (h holder) awaitReport(t *testing.T) {
+	for h.stderr.Scan() {
+		if strings.Contains(h.stderr.Text(), "/lock") {
+			return
+		}
+	}
+	t.Error("standard error does not name the lock")
+}
+
+func (h holder) checkExit(t *testing.T, want int) {
+	t.Helper()
+	for h.stderr.Scan() {
+		t.Log(h.stderr.Text())
+	}
+	if _ = h.Wait(); h.ProcessState.ExitCode() != want {
+		t.Errorf("got %v, want exit code %d", h.ProcessState, want)
+	}
+}
+
+func startWithHolder(t *testing.T, kind string) (*zk.Conn, holder) {
+	t.Parallel()
+	servers := quoratetest.Config{Servers: 1}.Start(t).Servers
+	return connect(t, servers), startHolder(t, servers, kind)
+}
+
+func TestWorkThatIgnoresTheSignalEndsItsProcessUnlessItOptsOut(t *testing.T) {
+	t.Parallel()
+	for kind, want := range map[string]int{"default": exitCode, "explicit": exitCode, "opt-out": hasFailed} {
+		t.Run(kind, func(t *testing.T) {
+			conn, h := startWithHolder(t, kind)
+			check(t, conn.Delete("/lock/"+awaitChildren(conn, 1)[0], -1), nil)
+			if h.awaitReport(t); want != exitCode {
+				check(t, h.input.Close(), nil)
+			}
+			h.checkExit(t, want)
+		})
+	}
+}
+
+func TestAHolderThatResumesFromAPauseHasTimeToStop(t *testing.T) {
+	conn, h := startWithHolder(t, (holderTimeout / 10).String())
+	check(t, h.Process.Signal(syscall.SIGSTOP), nil)
+	awaitChildren(conn, 0)
+	check(t, h.Process.Signal(syscall.SIGCONT), nil)
+	h.checkExit(t, hasFailed)
+}
+
+func TestASlowCleanUpIsNoOverrunWhileTheLockIsHeld(t *testing.T) {
+	conn, h := startWithHolder(t, (holderTimeout / 2).String())
+	revoke(t, conn)
+	h.checkExit(t, hasSucceeded)
+}
+
+func TestARollingRestartEndsNoHolder(t *testing.T) {
+	t.Parallel()
+	ensemble := quoratetest.Start(t)
+	conn, h := connect(t, ensemble.Servers), startHolder(t, ensemble.Servers, "default")
+	for range 3 {
+		ensemble.Restart(ensemble.KillLeader())
+		eventually(func() bool { _, err := conn.Sync("/"); return err == nil })
+	}
+	check(t, h.input.Close(), nil)
+	h.checkExit(t, hasSucceeded)
+}
