@@ -136,9 +136,9 @@ pub enum Error {
         /// Why the run must stop.
         reason: StopReason,
     },
-    /// The watchdog thread that [`Overrun::Abort`](crate::Overrun::Abort) requires could not be
+    /// The watchdog thread that [`Overrun`](crate::Overrun) requires could not be
     /// started, so the work was not run.
-    #[error("{path}: cannot start the watchdog thread for Overrun::Abort: {why}")]
+    #[error("{path}: cannot start the watchdog thread: {why}")]
     NoWatchdog {
         /// The recipe's path.
         path: String,

@@ -121,8 +121,8 @@
 //! 1. **Lease.** The lock is certain for one session timeout after the client sent the last request that the ensemble's leader is known to have received.
 //! 2. **Stop signal.** The signal comes after two thirds of that time, on a revocation, step-down or shutdown, and when the lock is known to be lost.
 //! 3. **Release.** The lock is released as soon as the work, its destructors, and the tasks and threads that it spawned through the lease have ended.
-//! 4. **Overrun.** Async work is dropped before the session can expire, and a dropped future has ended. Work that is still running then is logged, or
-//!    ends the process if you set [`Overrun::Abort`].
+//! 4. **Overrun.** Async work is dropped before the session can expire, and a dropped future has ended. Work that is still running then ends the
+//!    process, but never earlier than a quarter of the session timeout after its stop signal. If your store checks tokens, you can [opt out](Overrun).
 //! 5. **Result.** `run` succeeds only if all of the work ran to its end while the lock was held. Work that returns early on the stop signal has ended,
 //!    so its own result should say whether it finished. A task that panics before the closure returns reports that only through its handle.
 //! 6. **Token.** The token increases with every grant.

@@ -18,7 +18,7 @@ pub(crate) async fn protect_cancelled_work(lease: &Lease) {
         return;
     };
     if lease.overrun() == Overrun::Abort {
-        watchdog::abort(lease, watchdog::CANCELLED);
+        watchdog::end_process(lease, watchdog::CANCELLED);
     }
     let free_at = cancelled_at.after(hold);
     let must_wait =

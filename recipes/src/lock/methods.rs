@@ -60,8 +60,8 @@ macro_rules! run_methods {
         /// Acquires the lock or permit, runs `work` on this thread and releases it, for programs without `async`.
         ///
         /// The session runs on other threads: those of a `quorate_client::blocking::Client`, or of any multi-threaded runtime.
-        /// Blocking work cannot be dropped, so it must check [`Lease::is_stopping`](crate::Lease::is_stopping); see also
-        /// [`Overrun`](crate::Overrun). It may use the blocking client, and if it closes that client, the session ends after
+        /// Blocking work cannot be dropped, so it must check [`Lease::is_stopping`](crate::Lease::is_stopping), or a loss
+        /// [ends the process](crate::Overrun). It may use the blocking client, and if it closes that client, the session ends after
         /// the work.
         ///
         /// # Errors

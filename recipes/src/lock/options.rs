@@ -27,18 +27,27 @@ pub enum OnSessionLoss {
 /// What to do if work is still running when its lease ends.
 ///
 /// Asynchronous work is dropped in time, and a future that was dropped has ended. This policy covers work that cannot be
-/// dropped: a poll or destructor that does not return, a tracked thread, and the owner of a [`Guard`](crate::Guard).
+/// dropped: a poll or destructor that does not return, the closure of `run_blocking`, and a tracked thread.
+///
+/// The process ends half the timing margin after the lease, which in a partition is before the session can expire. But the
+/// work always gets a quarter of the session timeout after its stop signal, also after a pause, unless its
+/// [`Timing`](crate::Timing) leaves less. Closing the client waits for tracked work instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Overrun {
-    /// Log a warning and let the work continue. Only writes that are checked against the fencing token are rejected.
-    #[default]
+    /// Log a warning and let the work continue beside the next holder. Use it only if the store checks fencing tokens.
     Tolerate,
-    /// Print the reason to standard error and abort the process, half the timing margin after the lease has ended. In a
-    /// partition, that is before the session can expire. Closing the client waits for tracked work instead.
+    /// Like [`Overrun::Exit`], but abort the process, and also if the program still has a [`Guard`](crate::Guard), or if the
+    /// work has only missed its [progress deadline](crate::Mutex::progress_deadline).
     ///
     /// To abort also when work is dropped at an `.await`, set
     /// [`protect_cancelled_work`](crate::Mutex::protect_cancelled_work).
     Abort,
+    /// Print the reason to standard error and exit with code 123, without running destructors or exit handlers.
+    ///
+    /// In a long outage, this also ends a holder whose steps outlast the grace period. It has no effect on a client with a
+    /// [simulated clock](quorate_client::ClientBuilder::clock).
+    #[default]
+    Exit,
 }
 
 /// See [`options`].
@@ -130,7 +139,7 @@ macro_rules! options {
                 self
             }
 
-            /// Sets what happens if the work does not stop in time.
+            /// Sets what happens if the work does not stop in time. Default: the process [exits](crate::Overrun::Exit).
             #[must_use]
             pub fn overrun(mut self, overrun: $crate::Overrun) -> Self {
                 self.options.overrun = overrun;

@@ -1,7 +1,7 @@
 //! The accounting of the work under one lease: which parts exist, which are executing, and how they ended. No clock, no I/O.
 //!
 //! A lock is released only when its tracker has no parts. The result of `run` and the watchdog of
-//! [`Overrun::Abort`](crate::Overrun::Abort) read their facts here.
+//! [`Overrun`](crate::Overrun) read their facts here.
 
 use std::collections::BTreeMap;
 use std::thread::ThreadId;

@@ -204,6 +204,8 @@ async fn a_process_that_stood_still_changes_nothing_of_what_another_has_done() {
                 let builder = Client::builder(&address).on_expiry(OnExpiry::NewSession);
                 let client = builder.session_timeout(Duration::from_secs(4)).connect();
                 let job = PeriodicJob::new(&client.await.unwrap(), PATH).identity("first");
+                // This stands for a paused process, whose watchdog would be paused too.
+                let job = job.overrun(quorate_recipes::Overrun::Tolerate);
                 let mut still = Some(still);
                 let work = |run: JobRun| {
                     let still = still.take().expect("it is not run again here");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_recipes::election::RunError;
-use quorate_recipes::{Election, Error, Lease, Mutex, Overrun, Timing};
+use quorate_recipes::{Election, Error, Lease, Mutex, Timing};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::runtime::Builder;
 
@@ -46,21 +46,15 @@ pub(super) fn play(cell: &Cell) -> ! {
 async fn hold(cell: Cell) -> Result<(), Error> {
     let builder = Client::builder(&cell.server).session_timeout(SESSION_TIMEOUT);
     let client = builder.connect().await.unwrap();
-    let overrun = if cell.aborts {
-        Overrun::Abort
-    } else {
-        Overrun::Tolerate
-    };
     // A wide margin, for a busy machine.
     let timing = Timing::default()
         .renew_deadline(SESSION_TIMEOUT / 2)
         .margin(SESSION_TIMEOUT / 4);
-    let mut election = Election::new(&client, &cell.path)
-        .overrun(overrun)
-        .timing(timing)?;
-    let mut lock = Mutex::new(&client, &cell.path)
-        .overrun(overrun)
-        .timing(timing)?;
+    let mut election = Election::new(&client, &cell.path).timing(timing)?;
+    let mut lock = Mutex::new(&client, &cell.path).timing(timing)?;
+    if let Some(overrun) = cell.policy.explicit() {
+        (election, lock) = (election.overrun(overrun), lock.overrun(overrun));
+    }
     if cell.protects_cancelled_work {
         election = election.protect_cancelled_work(SESSION_TIMEOUT / 2);
         lock = lock.protect_cancelled_work(SESSION_TIMEOUT / 2);

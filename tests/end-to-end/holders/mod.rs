@@ -3,6 +3,7 @@
 //! The expected outcomes are the tables in `outcomes.md`. The judge of overlap is an `flock` that the work holds
 //! and the next holder tries to take. The work never returns, so an overlap cannot be missed by luck.
 
+mod grace;
 mod holder;
 mod released;
 
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_recipes::{Election, Mutex};
+use quorate_recipes::{Election, Mutex, Overrun};
 use quorate_testing::Ensemble;
 use quorate_tests::environment::{inheriting, isolated};
 use quorate_tests::process::{Process, Signal};
@@ -36,6 +37,26 @@ const OBSERVATION: Duration = Duration::from_secs(12);
 const LIMIT: Duration = Duration::from_secs(120);
 const CONCURRENT_CELLS: usize = 40;
 const SIGABRT: i32 = 6;
+/// The exit code after an overrun.
+const OVERRUN: i32 = 123;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Policy {
+    Default,
+    Tolerate,
+    Abort,
+}
+
+impl Policy {
+    /// Returns the option that the program passes, if any.
+    fn explicit(self) -> Option<Overrun> {
+        match self {
+            Self::Default => None,
+            Self::Tolerate => Some(Overrun::Tolerate),
+            Self::Abort => Some(Overrun::Abort),
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Work {
@@ -94,7 +115,7 @@ const COLUMNS: [(&str, Loss); 6] = [
 struct Cell {
     work: Work,
     loss: Loss,
-    aborts: bool,
+    policy: Policy,
     protects_cancelled_work: bool,
     server: String,
     path: String,
@@ -128,19 +149,20 @@ fn every_way_to_work_and_to_lose_a_lock_has_the_documented_outcome() {
         holder::play(&serde_json::from_str(&cell).unwrap());
     }
     let tables = [
-        ("## Tolerate\n", false, false, 9),
-        ("## Abort\n", true, false, 8),
-        ("## Tolerate, with", false, true, 2),
-        ("## Abort, with", true, true, 5),
+        ("## Default\n", Policy::Default, false, 9),
+        ("## Tolerate\n", Policy::Tolerate, false, 3),
+        ("## Abort\n", Policy::Abort, false, 8),
+        ("## Default, with", Policy::Default, true, 2),
+        ("## Abort, with", Policy::Abort, true, 5),
     ];
     let cells = tables
         .into_iter()
-        .flat_map(|(heading, aborts, protects, rows)| {
+        .flat_map(|(heading, policy, protects, rows)| {
             let cells = documented(heading);
             assert_eq!(cells.len(), rows * COLUMNS.len(), "{heading}");
             cells
                 .into_iter()
-                .map(move |cell| ((aborts, protects), cell))
+                .map(move |cell| ((policy, protects), cell))
         });
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let server = Ensemble::builder().servers(1).config("maxClientCnxns", "0");
@@ -148,7 +170,7 @@ fn every_way_to_work_and_to_lose_a_lock_has_the_documented_outcome() {
         let builder = Client::builder(&server.connect_string()).session_timeout(LIMIT);
         let client = builder.connect().await.unwrap();
         let (mut running, turns) = (JoinSet::new(), Arc::new(Semaphore::new(CONCURRENT_CELLS)));
-        for ((aborts, protects), (work, loss, expected)) in
+        for ((policy, protects), (work, loss, expected)) in
             cells.filter(|(_, cell)| cell.2 != "n/a")
         {
             let turn = Arc::clone(&turns).acquire_owned().await.unwrap();
@@ -159,10 +181,10 @@ fn every_way_to_work_and_to_lose_a_lock_has_the_documented_outcome() {
                 let cell = Cell {
                     work,
                     loss,
-                    aborts,
+                    policy,
                     protects_cancelled_work: protects,
                     server: proxy.address().to_string(),
-                    path: format!("/{work:?}-{loss:?}-{aborts}-{protects}"),
+                    path: format!("/{work:?}-{loss:?}-{policy:?}-{protects}"),
                     directory: directory.path().to_owned(),
                 };
                 let seen = timeout(LIMIT, observe(&cell, &client, &proxy, expected)).await;
@@ -279,7 +301,7 @@ async fn observe(cell: &Cell, client: &Client, proxy: &Proxy, expected: &str) ->
     match overlapped {
         _ if status
             .code()
-            .is_some_and(|code| code != 0 && code != holder::LOST) =>
+            .is_some_and(|code| ![0, holder::LOST, OVERRUN].contains(&code)) =>
         {
             "a failure"
         }
@@ -291,8 +313,15 @@ async fn observe(cell: &Cell, client: &Client, proxy: &Proxy, expected: &str) ->
                 false => "an abort without a message",
             }
         }
+        Some(false) if status.code() == Some(OVERRUN) => {
+            match holder.log_tail().contains(&cell.path) {
+                true => "exits",
+                false => "an exit without a message",
+            }
+        }
         Some(false) => "stops",
         None if overlapped_later => "an overlap after waiting",
+        None if status.code() == Some(OVERRUN) => "an exit after waiting",
         // A deadline drops the closure that awaits the thread, which `run` reports.
         None if !status.success() && cell.loss != Loss::Deadline => "a loss after waiting",
         None => "waits",

@@ -1,4 +1,4 @@
-//! Programs in the forms that the manuals of 0.2.0 and 0.3.0 teach, under both overrun policies, in processes of their own.
+//! Programs in the forms that the manuals of 0.2.0 and 0.3.0 teach, by default and with `Overrun::Abort`, in processes of their own.
 //!
 //! They use only the API of those releases: do not adapt them to a change. Each must exit with 0. Its session and its lock
 //! delay outlast the test, so a successor proves that the hand-over waited for no timer. The exception is a runtime that
@@ -130,7 +130,7 @@ async fn main_of(program: Program) -> Result<(), Box<dyn std::error::Error>> {
     });
     let overrun = match program.aborts {
         true => Overrun::Abort,
-        false => Overrun::Tolerate,
+        false => Overrun::default(),
     };
     let timing = Timing::default().margin(MARGIN);
     let lock = Mutex::new(&client, path).overrun(overrun).lock_delay(LONG);

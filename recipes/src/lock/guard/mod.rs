@@ -145,7 +145,7 @@ impl Guard {
             metrics.on_granted(&options.line.path, waited);
         }
         // Not by the task, which may not be polled before work that blocks.
-        watchdog::start(&lease)?;
+        watchdog::watch(&lease)?;
         hand_over::delay_close(options, &lease, grant.record.clone());
         let (orders, asked) = mpsc::unbounded_channel();
         let watch = Watch {

@@ -184,8 +184,9 @@ impl Watch {
         let released = tokio::select! {
             biased;
             released = &mut release => released,
-            // A caller does not have to wait until a server can be reached.
-            () = lease.has_run_out(), if done.is_some() => {
+            // A caller does not have to wait until a server can be reached. It may be the blocking work of another lock,
+            // which must return before the watchdog ends the process.
+            () = lease.has_at_most_left(lease.schedule().margin), if done.is_some() => {
                 if let Some(done) = done.take() {
                     done.send(Err(lease.lost_error(StopReason::SessionOver))).ok();
                 }

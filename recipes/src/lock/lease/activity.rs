@@ -71,7 +71,6 @@ impl Lease {
     pub(crate) fn leave(&self) {
         self.inner.state.lock().owner = Owner::Gone;
         self.tracker().on_returned();
-        self.inner.changed.notify_all();
     }
 
     pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {
@@ -108,7 +107,6 @@ impl Lease {
             self.on_cancelled();
         }
         self.inner.part_ended.notify_waiters();
-        self.inner.changed.notify_all();
         ids.len()
     }
 

@@ -202,8 +202,8 @@ impl Lease {
     /// The lock is released, and [`Client::close`] completes, only after `work` has returned, even if the handle is
     /// dropped. The handle yields `None` if the lease had ended before `work` could start.
     ///
-    /// A thread cannot be dropped, so `work` must check [`Lease::is_stopping`]. If it is still running when the session
-    /// expires, it overlaps with the next holder, unless [`Overrun::Abort`](crate::Overrun::Abort) is set.
+    /// A thread cannot be dropped, so `work` must check [`Lease::is_stopping`]. If it is still running when the lease
+    /// ends, the process [exits](crate::Overrun).
     ///
     /// ```no_run
     /// # use quorate_recipes::Mutex;

@@ -130,8 +130,13 @@ impl Lease {
 
     /// Waits until the session may be over, with no proof of it having come meanwhile.
     pub(crate) async fn has_run_out(&self) {
+        self.has_at_most_left(Duration::ZERO).await;
+    }
+
+    /// Waits until the session may be over within `span`.
+    pub(crate) async fn has_at_most_left(&self, span: Duration) {
         loop {
-            let left = self.end().remaining();
+            let left = self.end().before(span).remaining();
             if left.is_zero() {
                 return;
             }
@@ -140,12 +145,17 @@ impl Lease {
         }
     }
 
-    /// If closing the client has ended the lease, returns the time until which its session certainly keeps the lock for the
-    /// work, less the margin. That time advances like [`Lease::deadline`].
+    /// Returns the time until which the session is certain, less the margin, unless it has ended. Unlike
+    /// [`Lease::deadline`], that time advances even after the lease was given up.
+    pub(crate) fn session_deadline(&self) -> Option<LeaseInstant> {
+        let end = self.client().lease_of(self.session());
+        end.map(|end| end.before(self.inner.schedule.margin))
+    }
+
+    /// If closing the client has ended the lease, returns the time until which its session keeps the lock for the work.
     pub(crate) fn kept_until(&self) -> Option<LeaseInstant> {
         let is_closed = self.inner.state.lock().is_closed;
-        let end = self.client().lease_of(self.session()).filter(|_| is_closed);
-        end.map(|end| end.before(self.inner.schedule.margin))
+        self.session_deadline().filter(|_| is_closed)
     }
 
     pub(crate) fn is_kept(&self) -> bool {
@@ -179,12 +189,5 @@ impl Lease {
 
     pub(crate) fn close_delay_ended(&self) -> &CancellationToken {
         &self.inner.close_delay_ended
-    }
-
-    /// Blocks this thread for at most `limit`. A change just before the call does not shorten the wait.
-    pub(crate) fn wait_for_change(&self, limit: Duration) {
-        self.inner
-            .changed
-            .wait_for(&mut self.inner.state.lock(), limit);
     }
 }

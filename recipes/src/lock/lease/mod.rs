@@ -38,6 +38,15 @@ pub struct Lease {
     inner: Arc<Inner>,
 }
 
+/// A handle that keeps neither the lease nor its client alive.
+pub(crate) struct WeakLease(Weak<Inner>);
+
+impl WeakLease {
+    pub(crate) fn upgrade(&self) -> Option<Lease> {
+        self.0.upgrade().map(|inner| Lease { inner })
+    }
+}
+
 struct Inner {
     client: Client,
     /// The recipe's directory.
@@ -53,7 +62,7 @@ struct Inner {
     /// The shutdown token of an election or job.
     shutdown: Option<CancellationToken>,
     state: Mutex<State>,
-    /// Wakes threads when the work is signalled to stop, the lease ends, or a part of the work ends.
+    /// Wakes threads when the work is signalled to stop.
     changed: Condvar,
     /// Told to stop.
     stopping: CancellationToken,
@@ -180,6 +189,10 @@ impl Lease {
                 group: OnceLock::new(),
             }),
         }
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakLease {
+        WeakLease(Arc::downgrade(&self.inner))
     }
 
     pub(crate) fn overrun(&self) -> Overrun {

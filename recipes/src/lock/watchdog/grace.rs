@@ -1,0 +1,109 @@
+//! Decides when the work under an ended lease is overdue. No clock, no I/O.
+
+use std::time::Duration;
+
+use quorate_client::LeaseInstant;
+
+use crate::lock::timing::Schedule;
+
+/// The time that work gets to stop, counted from the moment at which its stop signal was seen to be raised.
+#[derive(Debug)]
+pub(super) struct Grace {
+    length: Duration,
+    /// The time for destructors after the end of the lease. The other half of the margin is for ending the process.
+    half_margin: Duration,
+    signalled_at: Option<LeaseInstant>,
+    observed_at: Option<LeaseInstant>,
+}
+
+impl Grace {
+    pub(super) fn new(schedule: &Schedule) -> Self {
+        let half_margin = schedule.margin / 2;
+        // A `Timing` that signals later must not let the work outlive the session.
+        let available = schedule.grace.saturating_sub(half_margin);
+        Self {
+            length: available.min(schedule.session_timeout / 4),
+            half_margin,
+            signalled_at: None,
+            observed_at: None,
+        }
+    }
+
+    /// Records a check. A gap between checks that is longer than the grace is a pause of the process, and does not count.
+    pub(super) fn observe(&mut self, now: LeaseInstant, is_signalled: bool) {
+        let gap = now.since(self.observed_at.replace(now).unwrap_or(now));
+        self.signalled_at = match self.signalled_at {
+            Some(at) if gap > self.length => Some(at.after(gap)),
+            at => at.or(is_signalled.then_some(now)),
+        };
+    }
+
+    /// Returns the time by which the work must have ended, if its lock is certain until `certain_until`.
+    pub(super) fn limit(&self, certain_until: LeaseInstant, now: LeaseInstant) -> LeaseInstant {
+        let after_signal = self.signalled_at.unwrap_or(now).after(self.length);
+        certain_until.after(self.half_margin).max(after_signal)
+    }
+
+    /// Returns true if code that has been running `since` then is overdue, once `limit` has passed.
+    ///
+    /// A future that its owner polls or drops only after the limit still gets the time for its destructors.
+    pub(super) fn is_overdue(
+        &self,
+        since: LeaseInstant,
+        limit: LeaseInstant,
+        now: LeaseInstant,
+    ) -> bool {
+        since < limit || now.since(since) >= self.half_margin
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Timing;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Returns the limit for a session of 24 s after these checks. All times are seconds since the last confirmation.
+    fn limit(timing: Timing, checks: &[(u32, bool)], certain_until: u32) -> u64 {
+        let start = LeaseInstant::now();
+        let at = |second: u32| start.after(SECOND * second);
+        let mut grace = Grace::new(&timing.of(SECOND * 24).unwrap());
+        for (second, is_signalled) in checks {
+            grace.observe(at(*second), *is_signalled);
+        }
+        let now = at(checks.last().unwrap().0);
+        grace.limit(at(certain_until), now).since(start).as_secs()
+    }
+
+    #[test]
+    fn in_a_partition_the_limit_comes_before_the_session_can_expire() {
+        let checks = [(15, false), (16, true), (19, true), (22, true)];
+        assert_eq!(limit(Timing::default(), &checks, 22), 23);
+        let late = Timing::default().renew_deadline(SECOND * 20);
+        assert_eq!(limit(late, &[(19, false), (20, true), (22, true)], 22), 23);
+    }
+
+    #[test]
+    fn after_a_sudden_loss_or_a_pause_the_work_gets_a_quarter_of_the_timeout() {
+        let timing = Timing::default();
+        assert_eq!(limit(timing, &[(1, false), (2, true)], 2), 8);
+        assert_eq!(limit(timing, &[(1, false), (60, true)], 22), 66);
+    }
+
+    #[test]
+    fn a_pause_after_the_signal_does_not_use_up_the_grace_or_restart_it() {
+        let checks = [(16, true), (18, true), (60, true)];
+        assert_eq!(limit(Timing::default(), &checks, 22), 64);
+    }
+
+    #[test]
+    fn a_destructor_that_begins_after_the_limit_gets_half_of_the_margin() {
+        let grace = Grace::new(&Timing::default().of(SECOND * 24).unwrap());
+        let limit = LeaseInstant::now();
+        let late = limit.after(SECOND * 60);
+        assert!(!grace.is_overdue(late, limit, late.after(SECOND / 2)));
+        assert!(grace.is_overdue(late, limit, late.after(SECOND)));
+        assert!(grace.is_overdue(limit.before(SECOND / 2), limit, limit));
+    }
+}
