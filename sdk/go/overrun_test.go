@@ -39,8 +39,11 @@ func TestMain(m *testing.M) {
 			time.Sleep(cleanUp)
 			return nil
 		}
-		_, err := io.ReadAll(os.Stdin)
-		return err
+		for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+			// A grant shows that the session is confirmed.
+			fmt.Println(NewLock(conn, "/probe").Run(ctx, nothing))
+		}
+		return nil
 	}) != nil {
 		os.Exit(hasFailed)
 	}
@@ -49,12 +52,12 @@ func TestMain(m *testing.M) {
 
 type holder struct {
 	*exec.Cmd
-	input  io.Closer
-	stderr *bufio.Scanner
+	input          io.WriteCloser
+	stdout, stderr *bufio.Scanner
 }
 
 // startHolder returns once the work has started. If kind is a duration, the work obeys its context after that time.
-// Otherwise, it runs until its input is closed.
+// Otherwise, it runs until its input is closed, and answers each line once its session is confirmed.
 func startHolder(t *testing.T, servers []string, kind string) holder {
 	command := exec.Command(os.Args[0], servers...)
 	command.Env = append(os.Environ(), "HOLDER="+kind)
@@ -63,9 +66,11 @@ func startHolder(t *testing.T, servers []string, kind string) holder {
 	stderr, _ := command.StderrPipe()
 	check(t, command.Start(), nil)
 	t.Cleanup(func() { _ = command.Process.Kill() })
-	_, err := bufio.NewReader(stdout).ReadString('\n')
-	check(t, err, nil)
-	return holder{command, input, bufio.NewScanner(stderr)}
+	h := holder{command, input, bufio.NewScanner(stdout), bufio.NewScanner(stderr)}
+	if !h.stdout.Scan() {
+		t.Fatal("the work has not started")
+	}
+	return h
 }
 
 func (h holder) awaitReport(t *testing.T) {
@@ -124,10 +129,11 @@ func TestASlowCleanUpIsNoOverrunWhileTheLockIsHeld(t *testing.T) {
 func TestARollingRestartEndsNoHolder(t *testing.T) {
 	t.Parallel()
 	ensemble := quoratetest.Start(t)
-	conn, h := connect(t, ensemble.Servers), startHolder(t, ensemble.Servers, "default")
+	h := startHolder(t, ensemble.Servers, "default")
 	for range 3 {
 		ensemble.Restart(ensemble.KillLeader())
-		eventually(func() bool { _, err := conn.Sync("/"); return err == nil })
+		fmt.Fprintln(h.input)
+		h.stdout.Scan()
 	}
 	check(t, h.input.Close(), nil)
 	h.checkExit(t, hasSucceeded)

@@ -23,7 +23,9 @@ client.start(60)
 OBLIVIOUS = """
 with Lock(client, path).hold():
     print("started", flush=True)
-    sys.stdin.read()
+    for line in sys.stdin:
+        with Lock(client, f"{path}-probe").hold():
+            print("confirmed", flush=True)
 """
 
 
@@ -114,12 +116,13 @@ def test_a_slow_clean_up_is_no_overrun_while_the_lock_is_held(start, client, pat
     assert_succeeds(holder)
 
 
-def test_a_rolling_restart_ends_no_holder(start, connect):
+def test_a_rolling_restart_ends_no_holder(start):
     with Ensemble() as ensemble:
         holder = await_start(start(OBLIVIOUS, servers=ensemble.connect))
         for _ in range(3):
             ensemble.restart(ensemble.kill_leader())
-            connect(ensemble.connect).stop()
+            print(file=holder.stdin, flush=True)
+            assert holder.stdout.readline() == "confirmed\n", holder.stderr.read()
         assert_succeeds(holder)
 
 
