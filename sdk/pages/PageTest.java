@@ -18,7 +18,7 @@ class PageTest {
         try (var client = CuratorFrameworkFactory.newClient(quorate.connect(), new RetryOneTime(100))) {
             client.start();
             Report.write(client);
-            assertEquals(2, client.checkExists().forPath("/locks/report").getCversion());
+            assertEquals(4, client.checkExists().forPath("/locks/report").getCversion());
             Thread leader = Thread.currentThread();
             client.create().creatingParentsIfNeeded().forPath("/leader/billing", new byte[0]);
             client.getData().usingWatcher((Watcher) granted -> leader.interrupt()).forPath("/leader/billing");

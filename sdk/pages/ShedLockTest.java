@@ -22,7 +22,7 @@ class ShedLockTest {
             try (var provider = new QuorateLockProvider(client)) {
                 var job = new LockConfiguration(Instant.now(), "report", Duration.ofMinutes(5), Duration.ZERO);
                 var lock = provider.lock(job).orElseThrow();
-                assertEquals(1, client.getChildren().forPath("/shedlock-holders/report").size());
+                assertEquals(2, client.getChildren().forPath("/shedlock-holders/report").size());
                 lock.unlock();
             }
         }

@@ -1,7 +1,6 @@
 package billing;
 
 import io.quorate.locks.Election;
-import io.quorate.locks.Options;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.retry.ExponentialBackoffRetry;
@@ -29,7 +28,7 @@ public class Application {
     @Bean
     @DependsOn("billing") // Spring closes the election first, and then the client and the work's connection pool
     Election election(CuratorFramework client) {
-        return new Election(client, "/billing/leader", Options.DEFAULT.withLeaderSelectorNames());
+        return new Election(client, "/billing/leader");
     }
 
     @Bean

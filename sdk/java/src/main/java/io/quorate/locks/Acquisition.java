@@ -18,9 +18,12 @@ final class Acquisition {
     private final Target target;
     private final Session session;
     private final Wait wait;
+    private final boolean mustComplete;
 
-    Acquisition(Target target, long limitNs) {
+    /** If {@code mustComplete}, work that returns after it has seen the stop signal counts as stopped. */
+    Acquisition(Target target, long limitNs, boolean mustComplete) {
         this.target = target;
+        this.mustComplete = mustComplete;
         session = Session.of(target.client);
         wait = new Wait(session, limitNs);
         tenure = new Tenure(target, session, wait::cancel);
@@ -43,7 +46,10 @@ final class Acquisition {
             tenure.enter();
             Place place = contender.acquire();
             watch = new HolderWatch(place, tenure);
-            tenure.run(place.token, place.stat.getEphemeralOwner(), work);
+            tenure.run(place.token, place.owner, work);
+            if (mustComplete) {
+                tenure.requireCompletion();
+            }
         } catch (Wait.Over over) {
             tenure.refuseIfStopped();
             if (!wait.isBlocked) {
@@ -77,7 +83,8 @@ final class Acquisition {
     /** An interrupt does not end this wait: the response can reveal a loss, and an interrupted program may exit next. */
     private void release(Contender contender) {
         CompletableFuture<String> left = contender.leave(tenure.cause, tenure.reason, tenure.loss != null);
-        long limitNs = tenure.hasStarted() ? tenure.releaseLimitNs() : session.isConnected() ? WITHDRAWAL_NS : 0;
+        long withdrawalNs = session.isConnected() && !tenure.isEnclosingUnconfirmed() ? WITHDRAWAL_NS : 0;
+        long limitNs = tenure.hasStarted() ? tenure.releaseLimitNs() : withdrawalNs;
         long deadline = System.nanoTime() + limitNs;
         try {
             left.get(limitNs, NANOSECONDS);

@@ -6,14 +6,19 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import io.quorate.locks.Layout.Child;
 import io.quorate.locks.LockException.IncompatiblePath;
 import io.quorate.locks.Requests.Reply;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Collectors;
+import org.apache.curator.utils.ZKPaths;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.KeeperException.BadVersionException;
 import org.apache.zookeeper.KeeperException.Code;
 import org.apache.zookeeper.KeeperException.NoAuthException;
 import org.apache.zookeeper.KeeperException.NoNodeException;
+import org.apache.zookeeper.Op;
+import org.apache.zookeeper.OpResult;
 import org.apache.zookeeper.Watcher;
 import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.data.ACL;
@@ -108,11 +113,10 @@ final class Contender {
     /** Takes the next step towards the lock. Returns true once it is granted. */
     private boolean advance(ZooKeeper handle) throws Exception {
         if (place.isUnsure) {
-            place.name = wait.get(place.find(handle));
-            place.isUnsure = false;
+            place.adopt(wait.get(place.listAfterCreate(handle)));
         }
-        CompletableFuture<Reply<String>> created = null;
-        if (place.name.isEmpty()) {
+        CompletableFuture<List<OpResult>> created = null;
+        if (place.names().findAny().isEmpty()) {
             created = join(handle);
             if (created == null) {
                 return false;
@@ -122,45 +126,54 @@ final class Contender {
         sent = null;
         wait.settle(reads.record);
         if (created != null) {
-            accept(created);
+            accept(handle, created);
         }
         Reply<List<String>> listed = wait.get(reads.children);
         LockRecord seen = target.parse(wait.get(reads.record));
         place.record = seen;
-        if (place.stat == null) {
-            place.stat = wait.get(Requests.get(handle, place.node(), null)).stat;
-        }
-        if (!listed.value.contains(place.name) || place.stat.getEphemeralOwner() != handle.getSessionId()) {
+        if (!place.isIntact(listed.value) || owner(handle) != handle.getSessionId()) {
             withdraw();
             return false;
-        }
-        if (place.name.startsWith("-", prefix(handle).length())) {
-            throw new IncompatiblePath("the sequence numbers of " + path + " have overflowed: delete it while it is idle");
         }
         List<Child> queue = directory.queue(handle, listed.value, seen);
         int position = 0;
         while (!queue.get(position).name.equals(place.name)) {
             position++;
         }
-        if (waitBehind(handle, queue.subList(0, position))) {
+        Child own = queue.get(position);
+        List<Child> ahead = queue.subList(0, position);
+        if (own.isNegative) {
+            throw new IncompatiblePath("the sequence numbers of " + path + " have overflowed: delete it while it is idle");
+        }
+        if (target.hasLatchKey && !Layout.isInLatchOrder(own, ahead)) {
+            withdraw();
+            return false;
+        }
+        if (waitBehind(handle, ahead)) {
             return false;
         }
         wait.isBlocked = false;
-        if (position + 1 < queue.size()) {
+        boolean isAlone = position + 1 == queue.size();
+        if (!isAlone) {
             identifySuccessor(handle, queue.get(position + 1));
         }
-        return take(handle, listed.stat, seen);
+        return take(handle, listed.stat, seen, isAlone && created != null);
     }
 
-    private String prefix(ZooKeeper handle) {
-        return place.mark + target.naming.pattern(handle.getSessionId());
+    /** Znodes that were found after a lost response may belong to an earlier session. */
+    private long owner(ZooKeeper handle) throws Exception {
+        if (place.owner == 0) {
+            place.owner = wait.get(Requests.get(handle, place.node(), null)).stat.getEphemeralOwner();
+        }
+        return place.owner;
     }
 
     /** Sends the create, or returns null if that must wait. A try on a taken lock writes nothing. */
-    private CompletableFuture<Reply<String>> join(ZooKeeper handle) throws Exception {
+    private CompletableFuture<List<OpResult>> join(ZooKeeper handle) throws Exception {
         boolean isMissing = false;
         try {
-            if ((wait.limitNs == 0 || !directory.isChecked()) && directory.isTaken(handle) && wait.limitNs != Wait.FOREVER) {
+            boolean mustList = wait.limitNs == 0 || target.hasLatchKey || !directory.isChecked();
+            if (mustList && directory.isTaken(handle) && wait.limitNs != Wait.FOREVER) {
                 // This server may not have applied the last release yet.
                 wait.get(Requests.sync(handle));
                 wait.isBlocked = directory.isTaken(handle);
@@ -176,33 +189,48 @@ final class Contender {
             }
             return null;
         }
-        String node = target.child(prefix(handle));
-        List<ACL> acl = target.acl(node);
+        Op[] creates = creates(handle.getSessionId());
         CompletableFuture<?> creation = isMissing ? directory.create(handle) : null;
         place.isUnsure = true;
-        CompletableFuture<Reply<String>> created =
-                Requests.create(handle, node, target.identity.getBytes(UTF_8), acl, CreateMode.EPHEMERAL_SEQUENTIAL);
+        CompletableFuture<List<OpResult>> created = Requests.multi(handle, creates);
         if (isMissing) {
             directory.awaitCreation(handle, path, creation);
         }
         return created;
     }
 
-    private void accept(CompletableFuture<Reply<String>> created) throws Exception {
+    /** Returns the operations that create the contender and then any companion. */
+    private Op[] creates(long sessionId) throws Exception {
+        String key = target.hasLatchKey ? Layout.latchPrefix(directory.latchKey()) : "";
+        String node = target.child(place.mark + key + target.naming.pattern(sessionId));
+        byte[] data = target.identity.getBytes(UTF_8);
+        List<ACL> acl = target.acl(node);
+        List<Op> creates = new ArrayList<>();
+        creates.add(Op.create(node, data, acl, CreateMode.EPHEMERAL_SEQUENTIAL));
+        if (target.naming == Naming.DEFAULT) {
+            creates.add(Op.create(target.child(place.mark + Layout.COMPANION), data, acl, CreateMode.EPHEMERAL_SEQUENTIAL));
+        }
+        return creates.toArray(new Op[0]);
+    }
+
+    private void accept(ZooKeeper handle, CompletableFuture<List<OpResult>> created) throws Exception {
         try {
-            Reply<String> reply = wait.get(created);
-            place.stat = reply.stat;
-            place.name = reply.value.substring(reply.value.lastIndexOf('/') + 1);
-            place.isUnsure = false;
+            place.adopt(wait.get(created).stream().map(it -> ZKPaths.getNodeFromPath(((OpResult.CreateResult) it).getPath()))
+                    .collect(Collectors.toList()));
+            // A handle has only one session.
+            place.owner = handle.getSessionId();
         } catch (NoNodeException | NoAuthException error) {
             place.isUnsure = false;
             throw error;
         }
     }
 
-    /** Takes the lock as the first in the queue, by the layout's rules for a grant. */
-    private boolean take(ZooKeeper handle, Stat listed, LockRecord seen) throws Exception {
-        long created = place.stat.getCzxid();
+    /**
+     * Takes the lock as the first in the queue, by the layout's rules for a grant.
+     *
+     * @param wasFree the list was sent with the create, and shows no other contender
+     */
+    private boolean take(ZooKeeper handle, Stat listed, LockRecord seen, boolean wasFree) throws Exception {
         if (!session.confirm(handle.getSessionId())) {
             // If even steady heartbeats are too slow, keeping the place would block all other contenders.
             if (session.isSteady()) {
@@ -210,9 +238,9 @@ final class Contender {
             }
             return false;
         }
-        if (listed.getPzxid() == created && listed.getMzxid() == seen.mzxid && seen.admits(created)) {
-            // No child has come or gone since ours, so no other grant can have a higher token.
-            place.token = created;
+        if (wasFree && listed.getMzxid() == seen.mzxid && seen.admits(listed.getPzxid())) {
+            // A multi returns no czxid. Every earlier holder had left by this zxid, and every later one joins after it.
+            place.token = listed.getPzxid();
         } else {
             place.token = 0;
             place.record = wait.get(place.recordGrant(handle, seen));

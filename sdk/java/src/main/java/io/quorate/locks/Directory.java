@@ -22,6 +22,7 @@ final class Directory {
     private final Target target;
     private final Session session;
     private final Wait wait;
+    private long latchKey;
 
     Directory(Target target, Session session, Wait wait) {
         this.target = target;
@@ -33,15 +34,23 @@ final class Directory {
         return session.checkedPaths.containsKey(target.key);
     }
 
+    /** Returns the key for a new candidate's name, from the last call of {@link #isTaken}. */
+    long latchKey() {
+        return latchKey;
+    }
+
     void forget() {
         session.checkedPaths.remove(target.key);
     }
 
     /** Returns true if the lock has a contender. It only reads, so a wrong path stays untouched. */
     boolean isTaken(ZooKeeper handle) throws Exception {
+        latchKey = 0;
         CompletableFuture<Reply<List<String>>> listing = Requests.list(handle, target.path);
         LockRecord record = target.parse(wait.get(Requests.get(handle, target.path, null)));
-        return hasContender(queue(handle, wait.get(listing).value, record));
+        List<Child> queue = queue(handle, wait.get(listing).value, record);
+        latchKey = Layout.highestLatchKey(queue);
+        return hasContender(queue);
     }
 
     /** Ignores znodes that this client is already deleting. */
@@ -53,10 +62,9 @@ final class Directory {
         List<Child> queue = Layout.queue(target.path, names, record);
         refuseSemaphore(handle, names);
         for (Child child : queue) {
-            String advice = target.naming.adviceBeside(child);
-            if (advice != null && session.shouldWarn(target.path)) {
-                Tenure.LOG.warn("the contender {} may not wait for this client, so {} can have two holders: {}",
-                        child.name, target.path, advice);
+            if (target.naming.mayBeIgnoredBy(child) && session.shouldWarn(target.path)) {
+                Tenure.LOG.warn("the contender {} may not wait for this client, so {} can have two holders: "
+                        + "remove the naming option, to use the default names", child.name, target.path);
             }
         }
         return queue;

@@ -26,12 +26,13 @@ public final class DistributedLock implements AutoCloseable {
      * Waits for the lock, runs {@code work} on this thread, and releases the lock once the work and its tasks have ended.
      *
      * @throws LockException.Lost if the lock may have been lost before the work ended
-     * @throws LockException.Stopped if the stop signal ended the work, or if the lock is closed
+     * @throws LockException.Stopped if the stop signal ended the work, if the work returned after {@link Lease#isStopping}
+     *         was true, or if the lock is closed
      * @throws IllegalStateException if the call would wait for itself: in this lock's own work, or on the client's event thread
      * @throws Exception whatever else the work throws
      */
     public void run(Work work) throws Exception {
-        calls.run(new Acquisition(target, Wait.FOREVER), work);
+        calls.run(new Acquisition(target, Wait.FOREVER, true), work);
     }
 
     /**
@@ -42,21 +43,26 @@ public final class DistributedLock implements AutoCloseable {
      * @return false if the lock was not acquired, so that the work did not start
      */
     public boolean tryRun(Duration limit, Work work) throws Exception {
-        return calls.run(new Acquisition(target, Math.max(0, TimeUnit.NANOSECONDS.convert(limit))), work);
+        return calls.run(new Acquisition(target, nanoseconds(limit), true), work);
     }
 
-    /** Like {@link #run}, and returns the work's value. */
+    /** Like {@link #run}, but returns the work's value, even after a stop signal: the value must say whether it finished. */
     public <T> T call(Computation<T> work) throws Exception {
         AtomicReference<T> value = new AtomicReference<>();
-        run(held -> value.set(work.call(held)));
+        calls.run(new Acquisition(target, Wait.FOREVER, false), held -> value.set(work.call(held)));
         return value.get();
     }
 
-    /** Like {@link #tryRun}, and returns the work's value, which must not be null. Empty means that the work did not start. */
+    /** Like {@link #call}, with the limit of {@link #tryRun}. The value must not be null: empty means that no work started. */
     public <T> Optional<T> tryCall(Duration limit, Computation<T> work) throws Exception {
         AtomicReference<T> value = new AtomicReference<>();
-        tryRun(limit, held -> value.set(Objects.requireNonNull(work.call(held), "the work has returned null: use tryRun")));
+        calls.run(new Acquisition(target, nanoseconds(limit), false),
+                held -> value.set(Objects.requireNonNull(work.call(held), "the work has returned null: use tryRun")));
         return Optional.ofNullable(value.get());
+    }
+
+    private static long nanoseconds(Duration limit) {
+        return Math.max(0, TimeUnit.NANOSECONDS.convert(limit));
     }
 
     /**

@@ -51,7 +51,7 @@ public final class Election implements AutoCloseable {
 
     /** Returns true if a stop signal has ended the term. */
     private boolean serve(Work work) throws Exception {
-        Acquisition acquisition = new Acquisition(target, Wait.FOREVER);
+        Acquisition acquisition = new Acquisition(target, Wait.FOREVER, false);
         Tenure tenure = acquisition.tenure;
         term = tenure;
         try {

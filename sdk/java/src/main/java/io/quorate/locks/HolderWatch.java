@@ -54,7 +54,10 @@ final class HolderWatch extends BackgroundTask {
         if (!tenure.isHeld()) {
             return completedFuture(null);
         }
-        return Requests.get(handle, place.node(), watcher).thenCompose(own -> {
+        // Without the companion, kazoo would take the lock, so its deletion is a loss too.
+        CompletableFuture<?> companion = place.companion.isEmpty() ? completedFuture(null)
+                : Requests.get(handle, place.target.child(place.companion), watcher);
+        return Requests.get(handle, place.node(), watcher).thenCombine(companion, (own, other) -> own).thenCompose(own -> {
             obey(own.value == null ? "" : new String(own.value, UTF_8));
             if (place.target.recipe.equals(Layout.ELECTION)) {
                 return place.readRecord(handle, watcher).thenAccept(seen -> {

@@ -9,6 +9,7 @@ import java.security.NoSuchAlgorithmException;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.UUID;
 import java.util.regex.Matcher;
@@ -21,8 +22,11 @@ final class Layout {
     static final Pattern REQUEST = Pattern.compile("__(REVOKE|TRANSFER|TAKE_OVER)__(?: (.*))?", Pattern.DOTALL);
     /** The length of {@code _c_MARK-}. */
     static final int MARK_LENGTH = 36;
+    /** Follows the mark in the name of a companion, the second znode of a contender, for which kazoo waits. */
+    static final String COMPANION = "kazoo-__lock__";
 
     private static final int TAG_DIGITS = 16;
+    private static final Pattern LATCH_KEY = Pattern.compile(".*latch-([0-9]{10})?", Pattern.DOTALL);
     private static final Pattern BARE_MARK = Pattern.compile("[0-9a-fA-F]{32}");
     private static final Map<String, String> RECIPES = Map.of("latch-", ELECTION, "lease-", "semaphore",
             "__rlock__", "read-write-lock", "__READ__", "read-write-lock", "__WRIT__", "read-write-lock");
@@ -40,11 +44,13 @@ final class Layout {
         final boolean isKnown;
         /** The name starts like those of Quorate's libraries and go-zookeeper. */
         final boolean isMarked;
+        /** The parent's sequence numbers have overflowed. */
+        final boolean isNegative;
 
         private Child(String name, int numberAt) {
             this.name = name;
             number = Long.parseLong(name, numberAt, name.length(), 10);
-            boolean isNegative = name.startsWith("--", numberAt - 2) || name.startsWith("_-", numberAt - 2);
+            isNegative = name.startsWith("--", numberAt - 2) || name.startsWith("_-", numberAt - 2);
             String head = name.substring(0, isNegative ? numberAt - 1 : numberAt);
             naming = Naming.of(head);
             boolean isLock = naming == Naming.LOCK || naming == Naming.KAZOO;
@@ -58,6 +64,31 @@ final class Layout {
         boolean acceptsGrant() {
             return isMarked && naming != null && recipe == null;
         }
+
+        /** Returns the number by which Curator's {@code LeaderLatch} sorts this child, or 0 if it has none. */
+        long latchKey() {
+            Matcher match = LATCH_KEY.matcher(name);
+            return match.lookingAt() && match.group(1) != null ? Long.parseLong(match.group(1)) : 0;
+        }
+    }
+
+    /** A key above its child's number does not count: that child joins again, and copying the key would spread the error. */
+    static long highestLatchKey(List<Child> children) {
+        return children.stream().filter(child -> child.latchKey() <= child.number).mapToLong(Child::latchKey).max().orElse(0);
+    }
+
+    /** Returns true if a {@code LeaderLatch} sorts {@code own} after the children ahead of it, and before all later ones. */
+    static boolean isInLatchOrder(Child own, List<Child> ahead) {
+        return highestLatchKey(ahead) <= own.latchKey() && own.latchKey() <= own.number;
+    }
+
+    /** Returns the part of a candidate's name that follows its mark. */
+    static String latchPrefix(long key) {
+        return String.format(Locale.ROOT, "latch-%010d-", key);
+    }
+
+    static boolean isCompanion(String name) {
+        return name.startsWith(COMPANION, MARK_LENGTH) && hasMark(name);
     }
 
     /** Returns true if {@code head} ends with the whole word: {@code block-} does not end with {@code lock-}. */
@@ -127,7 +158,7 @@ final class Layout {
         return new IncompatiblePath(path + " " + why + ": choose another path");
     }
 
-    /** Returns the numbered children in order. Throws if a child belongs to another recipe. */
+    /** Returns the numbered children in order, without companions. Throws if a child belongs to another recipe. */
     static List<Child> queue(String path, List<String> names, LockRecord record) throws IncompatiblePath {
         List<Child> queue = new ArrayList<>();
         for (String name : names) {
@@ -138,7 +169,7 @@ final class Layout {
             while (digits < Math.min(10, name.length()) && isDigit(name.charAt(name.length() - digits - 1))) {
                 digits++;
             }
-            if (digits < 9 || isBareMark(name)) {
+            if (digits < 9 || isBareMark(name) || isCompanion(name)) {
                 continue;
             }
             Child child = new Child(name, name.length() - digits);

@@ -5,7 +5,7 @@ public interface Lease {
     /** Returns the fencing token, which increases with every grant. */
     long token();
 
-    /** Returns true after the stop signal. Work that then returns normally counts as finished, so prefer {@link #check}. */
+    /** Returns true after the stop signal. Once the work has seen that, a lock's {@code run} and {@code tryRun} report a stop. */
     boolean isStopping();
 
     /**

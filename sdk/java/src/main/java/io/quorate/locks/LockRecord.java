@@ -38,12 +38,17 @@ final class LockRecord {
             }
         } catch (RuntimeException error) {
             throw new IncompatiblePath(path + " holds data that is not a lock's record, such as the address that Curator stores "
-                    + "by default: if no program needs it, clear it with `quorate set " + path + " ''`");
+                    + "by default: if no program needs it, clear it with `quorate set " + quoteForShell(path)
+                    + " ''`, using this client's connect string");
         }
         if (!found.equals(recipe)) {
             throw Layout.incompatible(path, "is used by the recipe " + found + ", not " + recipe);
         }
         return new LockRecord(recipe, fields, version, mzxid);
+    }
+
+    private static String quoteForShell(String word) {
+        return word.matches("[A-Za-z0-9/._-]+") ? word : "'" + word.replace("'", "'\\''") + "'";
     }
 
     /** Writes the recipe first, by which the servers recognize a record. */

@@ -5,19 +5,19 @@ import java.util.regex.Pattern;
 
 /** The names of contenders' znodes, which determine the plain recipes that wait for them. No I/O. */
 enum Naming {
-    LOCK("lock-", "use the default names for a lock, or Options.withLeaderSelectorNames() for an election"),
-    LATCH("latch-", "use the default names"),
-    KAZOO("__lock__", "use Options.withKazooNames()"),
-    JAVA_RECIPE("x-", "use Options.withJavaRecipeNames()");
+    LOCK("lock-"),
+    LATCH("latch-"),
+    KAZOO("__lock__"),
+    JAVA_RECIPE("x-"),
+    /** Has a companion, and in an election a latch key. Other clients see the ending of {@link #LOCK}. */
+    DEFAULT("lock-");
 
     private static final Pattern WITH_SESSION = Pattern.compile("(?:^|-)x--?[0-9a-f]+-\\z");
 
     private final String pattern;
-    private final String advice;
 
-    Naming(String pattern, String advice) {
+    Naming(String pattern) {
         this.pattern = pattern;
-        this.advice = advice;
     }
 
     /** Returns the naming of a name without its sequence number, or null. */
@@ -34,12 +34,12 @@ enum Naming {
         return this == JAVA_RECIPE ? pattern + session + "-" : pattern;
     }
 
-    /** Returns what to change if {@code other} may not wait for contenders with this naming, or else null. */
-    String adviceBeside(Child other) {
-        if (other.naming == null || other.naming == this || this == LOCK && other.naming == JAVA_RECIPE) {
-            return null;
+    /** Returns true if {@code other} may not wait for contenders with this naming. */
+    boolean mayBeIgnoredBy(Child other) {
+        if (this == DEFAULT || other.naming == null || other.naming == this || this == LOCK && other.naming == JAVA_RECIPE) {
+            return false;
         }
         // Quorate's contenders wait for every name. go-zookeeper's have the same mark, but know only two namings.
-        return other.isMarked && (other.naming != LOCK || this == KAZOO) ? null : other.naming.advice;
+        return !other.isMarked || other.naming == LOCK && this != KAZOO;
     }
 }

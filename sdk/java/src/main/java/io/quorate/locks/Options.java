@@ -3,10 +3,9 @@ package io.quorate.locks;
 /** The options of a lock or an election. Instances are immutable. */
 public final class Options {
     /** The default options. */
-    public static final Options DEFAULT = new Options("", null, false, false, true);
+    public static final Options DEFAULT = new Options("", Naming.DEFAULT, true, false, true);
 
     final String identity;
-    /** Null for the recipe's default. */
     final Naming naming;
     final boolean mustExit;
     final boolean deletesWhenIdle;
@@ -32,12 +31,12 @@ public final class Options {
         return new Options(name, naming, mustExit, deletesWhenIdle, leavesSilentServer);
     }
 
-    /** Makes the lock exclude kazoo's own {@code Lock} instead of Curator's. */
+    /** Uses one znode, which excludes kazoo's and go-zookeeper's recipes, but not Curator's. The default excludes all three. */
     public Options withKazooNames() {
         return with(Naming.KAZOO);
     }
 
-    /** Makes an election share its path with Curator's {@code LeaderSelector} and go-zookeeper's {@code Lock}. */
+    /** Uses one znode, which excludes {@code LeaderSelector}, {@code InterProcessMutex} and go-zookeeper, but not kazoo. */
     public Options withLeaderSelectorNames() {
         return with(Naming.LOCK);
     }
@@ -47,9 +46,17 @@ public final class Options {
         return with(Naming.JAVA_RECIPE);
     }
 
-    /** Halts the JVM with exit code 123 if work is still running when its lease has ended. */
+    /** Equals {@code withExitOnOverrun(true)}, which is the default. */
     public Options withExitOnOverrun() {
-        return new Options(identity, naming, true, deletesWhenIdle, leavesSilentServer);
+        return withExitOnOverrun(true);
+    }
+
+    /**
+     * Sets whether the JVM halts with exit code 123 if work is still running when its lease has ended. The default is true.
+     * With false, the overrun is logged and the work runs beside the next holder, so its store must check fencing tokens.
+     */
+    public Options withExitOnOverrun(boolean isEnabled) {
+        return new Options(identity, naming, isEnabled, deletesWhenIdle, leavesSilentServer);
     }
 
     /**

@@ -4,8 +4,10 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import io.quorate.locks.LockException.IncompatiblePath;
+import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.apache.zookeeper.Op;
 import org.apache.zookeeper.OpResult;
 import org.apache.zookeeper.Watcher;
@@ -13,7 +15,7 @@ import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.data.Stat;
 
 /**
- * One znode in a lock's queue, and what is known about it. It passes from the contender to the holder's watch and the release.
+ * One contender in a lock's queue, and what is known about it. It passes to the holder's watch and then to the release.
  *
  * <p>Curator silently starts new sessions, so each write of the record is conditional on this znode.
  */
@@ -24,7 +26,10 @@ final class Place {
     final String mark;
     /** Empty until the znode is known to exist. */
     String name = "";
-    Stat stat;
+    /** Empty unless the contender is known to have a companion. */
+    String companion = "";
+    /** The session that owns the znodes, or 0 if that is unknown. */
+    long owner;
     /** A create was sent, and its outcome is unknown. */
     boolean isUnsure;
     long token;
@@ -45,10 +50,31 @@ final class Place {
         return target.child(name);
     }
 
-    /** Yields the name from a create whose response was lost, or an empty string. The sync is answered after that create. */
-    CompletableFuture<String> find(ZooKeeper handle) {
-        return Requests.sync(handle).thenCompose(synced -> Requests.list(handle, target.path))
-                .thenApply(listed -> listed.value.stream().filter(it -> it.startsWith(mark)).findAny().orElse(""));
+    /** Returns the names of the znodes that are known to have been created. */
+    Stream<String> names() {
+        return Stream.of(name, companion).filter(it -> !it.isEmpty());
+    }
+
+    /** Settles the outcome of the create: the place consists of those {@code children} that have its mark. */
+    void adopt(List<String> children) {
+        for (String child : children) {
+            if (child.startsWith(mark) && Layout.isCompanion(child)) {
+                companion = child;
+            } else if (child.startsWith(mark)) {
+                name = child;
+            }
+        }
+        isUnsure = false;
+    }
+
+    /** Yields the children that reveal the outcome of a create whose response was lost. The sync is answered after it. */
+    CompletableFuture<List<String>> listAfterCreate(ZooKeeper handle) {
+        return Requests.sync(handle).thenCompose(synced -> Requests.list(handle, target.path)).thenApply(listed -> listed.value);
+    }
+
+    /** Returns true if {@code children} has the contender and, if it needs one, its companion. */
+    boolean isIntact(List<String> children) {
+        return children.contains(name) && (target.naming != Naming.DEFAULT || children.contains(companion));
     }
 
     CompletableFuture<LockRecord> readRecord(ZooKeeper handle, Watcher watcher) {

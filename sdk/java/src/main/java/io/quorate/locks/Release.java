@@ -3,13 +3,14 @@ package io.quorate.locks;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.apache.zookeeper.KeeperException.BadVersionException;
 import org.apache.zookeeper.KeeperException.NoAuthException;
 import org.apache.zookeeper.KeeperException.NoNodeException;
 import org.apache.zookeeper.Op;
 import org.apache.zookeeper.ZooKeeper;
 
-/** Deletes a contender's znode, however long a connection takes, and grants the lock to its successor in the same write. */
+/** Deletes a contender's znodes, however long a connection takes, and grants the lock to its successor in the same write. */
 final class Release extends BackgroundTask {
     private static final long PAUSE_MAX_NS = 10_000_000_000L;
     private static final String UNRECORDED = "the holder's znode is gone, and no release is recorded";
@@ -19,6 +20,8 @@ final class Release extends BackgroundTask {
     private final String reason;
     private boolean mayRecord;
     private boolean isGone;
+    /** The contender or its companion is missing, so they cannot be deleted together. */
+    private boolean isSplit;
     private long pauseNs = Session.RETRY_NS;
 
     private Release(Place place, String cause, String reason, boolean isLost) {
@@ -31,7 +34,7 @@ final class Release extends BackgroundTask {
 
     /** Yields null, or the reason why a holder may have lost the lock before its release. */
     static CompletableFuture<String> start(Place place, String cause, String reason, boolean isLost) {
-        if (place.name.isEmpty() && !place.isUnsure) {
+        if (place.names().findAny().isEmpty() && !place.isUnsure) {
             return completedFuture(null);
         }
         Release release = new Release(place, cause, reason, isLost);
@@ -53,9 +56,14 @@ final class Release extends BackgroundTask {
             return place.readRecord(handle, null).thenAccept(seen -> finish(seen.hasRelease(place.token) ? null : UNRECORDED));
         }
         if (place.isUnsure) {
-            return place.find(handle).thenCompose(name -> {
-                place.name = name;
-                place.isUnsure = false;
+            return place.listAfterCreate(handle).thenCompose(children -> {
+                place.adopt(children);
+                return attempt(handle);
+            });
+        }
+        if (!place.companion.isEmpty() && (isSplit || place.name.isEmpty())) {
+            return Requests.deleteIfExists(handle, place.target.child(place.companion)).thenCompose(none -> {
+                place.companion = "";
                 return attempt(handle);
             });
         }
@@ -63,37 +71,46 @@ final class Release extends BackgroundTask {
             return completedFuture(null);
         }
         if (!mayRecord) {
-            return Requests.delete(handle, place.node());
+            return Requests.multi(handle, deleteAnd());
         }
         if (place.predecessor != null) {
             // While its predecessor exists, a waiter cannot have been granted the lock.
-            return Requests.multi(handle, Op.delete(place.node(), -1), Op.check(place.target.child(place.predecessor), -1));
+            return Requests.multi(handle, deleteAnd(Op.check(place.target.child(place.predecessor), -1)));
         }
         CompletableFuture<String> identity = place.successor != null ? place.successorIdentity : completedFuture("");
         return place.takeRecord(handle).thenCompose(seen -> identity.thenCompose(it -> Requests.multi(handle, plan(seen, it))));
     }
 
+    private Op[] deleteAnd(Op... others) {
+        Stream<Op> deletes = place.names().map(name -> Op.delete(place.target.child(name), -1));
+        return Stream.concat(deletes, Stream.of(others)).toArray(Op[]::new);
+    }
+
     private Op[] plan(LockRecord seen, String nextIdentity) {
-        Op delete = Op.delete(place.node(), -1);
         if (place.token == 0 && !seen.holder().equals(place.name)) {
             // A grant that arrived just before a plain delete would look like a lost holder.
-            return new Op[] {delete, Op.check(place.target.path, seen.version)};
+            return deleteAnd(Op.check(place.target.path, seen.version));
         }
         long token = place.token != 0 ? place.token : seen.token();
         // A grant would hide an unusual cause from the history, and start a lock delay if the successor has crashed.
         if (nextIdentity.isEmpty() || !cause.equals(Tenure.RELEASED) || seen.hasLockDelay()) {
-            return new Op[] {delete, place.write(place.granted(seen).released(token, cause, reason))};
+            return deleteAnd(place.write(place.granted(seen).released(token, cause, reason)));
         }
         LockRecord next = place.granted(seen).handedOver(token, place.successor, nextIdentity, place.session.timeoutNs());
-        return new Op[] {delete, place.write(next), Op.check(place.target.child(place.successor), -1)};
+        return deleteAnd(place.write(next), Op.check(place.target.child(place.successor), -1));
     }
 
     @Override
     void conclude(Throwable error) {
         if (error == null) {
-            finish(null);
+            finish(isSplit ? "the holder's companion znode was deleted" : null);
         } else if (Requests.isTransient(error)) {
             scheduleIn(Session.RETRY_NS);
+        } else if (error instanceof NoNodeException && !hasNeighbour() && !place.companion.isEmpty()) {
+            isSplit = true;
+            // A holder has either lost the lock, or released it in an attempt whose response was lost.
+            mayRecord &= place.token == 0;
+            scheduleIn(0);
         } else if (isGone || error instanceof NoNodeException && place.token == 0 && !hasNeighbour()) {
             finish(UNRECORDED);
         } else if (error instanceof BadVersionException || fallBack(error)) {

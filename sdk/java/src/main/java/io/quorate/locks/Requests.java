@@ -74,9 +74,10 @@ final class Requests {
         return response;
     }
 
-    static CompletableFuture<Void> delete(ZooKeeper handle, String path) {
+    static CompletableFuture<Void> deleteIfExists(ZooKeeper handle, String path) {
         CompletableFuture<Void> response = new CompletableFuture<>();
-        handle.delete(path, -1, (code, at, context) -> complete(response, code, at, null), null);
+        handle.delete(path, -1,
+                (code, at, context) -> complete(response, code == Code.NONODE.intValue() ? 0 : code, at, null), null);
         return response;
     }
 

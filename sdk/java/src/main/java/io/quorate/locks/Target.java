@@ -21,6 +21,7 @@ final class Target {
     /** Identifies the recipe and path in the session's caches. */
     final String key;
     final Naming naming;
+    final boolean hasLatchKey;
     final String identity;
     final String identityTag;
     final Options options;
@@ -38,7 +39,8 @@ final class Target {
         this.recipe = recipe;
         this.options = options;
         key = recipe + this.path;
-        naming = options.naming != null ? options.naming : recipe.equals(Layout.LOCK) ? Naming.LOCK : Naming.LATCH;
+        naming = options.naming;
+        hasLatchKey = naming == Naming.DEFAULT && recipe.equals(Layout.ELECTION);
         identity = options.identity.isEmpty() ? Host.IDENTITY : options.identity;
         identityTag = Layout.tagOfIdentity(identity);
         if (client.getState() == CuratorFrameworkState.STARTED) {

@@ -1,7 +1,7 @@
 package io.quorate.locks;
 
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
-
+import io.quorate.locks.internal.EndedTests;
+import io.quorate.locks.internal.Reservable;
 import java.io.InterruptedIOException;
 import java.nio.channels.ClosedByInterruptException;
 import java.util.Arrays;
@@ -10,21 +10,19 @@ import java.util.HashSet;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BooleanSupplier;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /** The state of one acquisition that the work sees: the stop signal, the loss and the result. It sends no requests. */
-final class Tenure implements Lease {
+final class Tenure implements Lease, Reservable {
     static final Logger LOG = LoggerFactory.getLogger("io.quorate.locks");
     static final String RELEASED = "released";
     static final String UNCONFIRMED = "unconfirmed";
     static final String SHUT_DOWN = "shut_down";
 
-    /** The code with which {@code quorate lock} reports a lost lock. */
-    private static final int EXIT_CODE = 123;
     /** The innermost lock under which this thread works. */
     private static final ThreadLocal<Tenure> CURRENT = new ThreadLocal<>();
     /** Nested locks interrupt their thread only once, because a second interrupt would abort its clean-up. */
@@ -37,6 +35,7 @@ final class Tenure implements Lease {
     private final Target target;
     private final Session session;
     private final Runnable cancelWait;
+    private final long endedTests = EndedTests.count();
     private final Tenure enclosing = CURRENT.get();
     /** Guards the mutable state. Nested tenures share it, because signals travel inwards and checks travel outwards. */
     private final Object guard = enclosing == null ? new Object() : enclosing.guard;
@@ -49,11 +48,15 @@ final class Tenure implements Lease {
     private volatile boolean hasStarted;
     private volatile boolean isEnded;
     private volatile boolean isSignalled;
+    /** The work has learnt of the stop signal from {@link #isStopping}. */
+    private volatile boolean hasSeenSignal;
     private volatile boolean isOverdue;
+    private volatile BooleanSupplier isProtected = () -> false;
     /** An enclosing lock was stopped during this acquisition. An earlier stop does not count: this is then its clean-up. */
     private boolean isEnclosingStopped;
     private boolean hasRunAction;
     private long owner;
+    private long signalledAt;
     private long lostAt;
     private Throwable failure;
     private boolean hasSignalledFailure;
@@ -253,13 +256,33 @@ final class Tenure implements Lease {
     @Override
     public boolean isStopping() {
         applyDeadlines();
-        return cause != null;
+        if (cause == null) {
+            return false;
+        }
+        hasSeenSignal = true;
+        // Nested work can learn of a shared signal from any of its leases.
+        for (Tenure own = CURRENT.get(); own != null; own = own.enclosing) {
+            if (own.isSignalled) {
+                own.hasSeenSignal = true;
+            }
+        }
+        return true;
+    }
+
+    /** Counts work that has seen the stop signal and returned as stopped. Call it after {@link #run}. */
+    void requireCompletion() {
+        synchronized (guard) {
+            if (hasSeenSignal && failure == null) {
+                noteFailure(stopError(null));
+            }
+        }
     }
 
     @Override
     public void check() throws LockException.Stopped {
         synchronized (guard) {
-            if (isStopping()) {
+            applyDeadlines();
+            if (cause != null) {
                 if (workers.containsKey(Thread.currentThread())) {
                     Thread.interrupted();
                 }
@@ -303,9 +326,20 @@ final class Tenure implements Lease {
     /** Returns true if the work has called {@code System.exit}, which waits for the shutdown hooks and never returns. */
     private boolean isExiting() {
         synchronized (guard) {
-            return nested.stream().anyMatch(Tenure::isExiting)
-                    || workers.keySet().stream().flatMap(worker -> Arrays.stream(worker.getStackTrace()))
-                            .anyMatch(it -> it.getClassName().equals("java.lang.Runtime") && it.getMethodName().equals("exit"));
+            return nested.stream().anyMatch(Tenure::isExiting) || workers.keySet().stream().anyMatch(Tenure::isInExit);
+        }
+    }
+
+    private static boolean isInExit(Thread worker) {
+        return Arrays.stream(worker.getStackTrace())
+                .anyMatch(it -> it.getClassName().equals("java.lang.Runtime") && it.getMethodName().equals("exit"));
+    }
+
+    /** Returns true if a part of the work has neither ended nor called {@code System.exit}. */
+    private boolean isRunning() {
+        synchronized (guard) {
+            return parts > workers.keySet().stream().filter(Tenure::isInExit).count()
+                    || nested.stream().anyMatch(Tenure::isRunning);
         }
     }
 
@@ -330,6 +364,7 @@ final class Tenure implements Lease {
                     worker.interrupt();
                 }
             });
+            signalledAt = Clock.now();
             cancelWait.run();
             stopNested(newCause, target.path + ": " + newReason);
             if (parts > 0) {
@@ -382,26 +417,29 @@ final class Tenure implements Lease {
         }
     }
 
-    /** Applies the deadlines, and reports an overrun once. */
+    @Override
+    public void deferExitWhile(BooleanSupplier condition) {
+        isProtected = condition;
+    }
+
+    /** Applies the deadlines. After an overrun, halts the JVM if it may, and otherwise logs the overrun once. */
     void supervise() {
+        long timeoutNs = session.timeoutNs();
         synchronized (guard) {
             applyDeadlines();
-            if (isOverdue || isEnded || !hasStarted || loss == null || Clock.now() - lostAt < session.timeoutNs() / 24) {
+            // After a pause, the loss lies in the past, but the work has only just been signalled.
+            if (parts == 0 || loss == null || Clock.now() < Math.max(lostAt + timeoutNs / 24, signalledAt + timeoutNs / 4)) {
                 return;
             }
-            isOverdue = true;
         }
         String message = "the work under " + target.path + " is still running after its lease has ended: " + loss;
-        if (target.options.mustExit) {
-            try {
-                // Standard error may be a full pipe.
-                CompletableFuture.runAsync(() -> System.err.println(message.concat("; exiting")), Session.THREADS)
-                        .orTimeout(session.timeoutNs() / 100, NANOSECONDS).join();
-            } finally {
-                Runtime.getRuntime().halt(EXIT_CODE);
-            }
+        if (target.options.mustExit && !isProtected.getAsBoolean() && endedTests == EndedTests.count() && isRunning()) {
+            Halt.withReport(message, timeoutNs / 100);
         }
-        Session.THREADS.execute(() -> LOG.error(message));
+        if (!isOverdue) {
+            isOverdue = true;
+            Session.THREADS.execute(() -> LOG.error(message));
+        }
     }
 
     /** Returns the innermost lost lock among this one and the enclosing ones, or null. */
@@ -429,6 +467,12 @@ final class Tenure implements Lease {
                 enclosing.nested.remove(this);
             }
         }
+    }
+
+    /** Returns true if an enclosing lease is running out, so that any wait here could make its work overrun. */
+    boolean isEnclosingUnconfirmed() {
+        return enclosing != null
+                && (enclosing.loss != null || UNCONFIRMED.equals(enclosing.cause) || enclosing.isEnclosingUnconfirmed());
     }
 
     /** Returns how long the result may wait for the release. */

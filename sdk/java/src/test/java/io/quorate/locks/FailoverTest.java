@@ -64,7 +64,7 @@ class FailoverTest extends ServerTestBase {
         occupy("/crowded");
         for (int waiters = 1; waiters <= LocalQueues.ADMITTED_MAX; waiters++) {
             spawn(() -> crowded.call(Lease::token));
-            awaitChildren("/crowded", 1 + waiters);
+            awaitContenders("/crowded", 1 + waiters);
         }
         link.cut();
         await(() -> !own.getZookeeperClient().isConnected());

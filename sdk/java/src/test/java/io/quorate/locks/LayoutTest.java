@@ -3,7 +3,6 @@ package io.quorate.locks;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.gson.JsonElement;
@@ -13,11 +12,14 @@ import io.quorate.locks.LockException.IncompatiblePath;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
 /** The samples that all three libraries share. */
 class LayoutTest {
+    private static final String MARK = "_c_" + "a".repeat(32) + "-";
+
     private static JsonElement samples(String key) throws IOException {
         return JsonParser.parseString(Files.readString(Path.of("../layout-v1.json"))).getAsJsonObject().get(key);
     }
@@ -85,19 +87,49 @@ class LayoutTest {
     }
 
     @Test
-    void onlyAContenderThatMayNotWaitCausesAdvice() throws Exception {
+    void onlyAnExplicitNamingCanBeIgnored() throws Exception {
         String curator = "_c_08fab4cc-d29a-44d7-968b-8433dc3bd4fc-";
-        String marked = "_c_" + "a".repeat(32) + "-";
-        assertTrue(advice(Naming.LATCH, curator + "lock-").contains("withLeaderSelectorNames"));
-        assertTrue(advice(Naming.LATCH, marked + "lock-").contains("withLeaderSelectorNames"));
-        assertTrue(advice(Naming.LOCK, "a".repeat(32) + "__lock__").contains("withKazooNames"));
-        assertTrue(advice(Naming.KAZOO, "x-72566192268746882-").contains("withJavaRecipeNames"));
-        assertNull(advice(Naming.LOCK, curator + "lock-"));
-        assertNull(advice(Naming.LOCK, marked + "__lock__"));
-        assertNull(advice(Naming.KAZOO, marked + "lock-"));
+        String kazoo = "a".repeat(32) + "__lock__";
+        assertTrue(mayIgnore(Naming.KAZOO, curator + "lock-"));
+        assertTrue(mayIgnore(Naming.JAVA_RECIPE, MARK + "lock-"));
+        assertTrue(mayIgnore(Naming.LOCK, kazoo));
+        assertTrue(mayIgnore(Naming.KAZOO, "x-72566192268746882-"));
+        assertFalse(mayIgnore(Naming.LOCK, curator + "lock-"));
+        assertFalse(mayIgnore(Naming.LOCK, MARK + "__lock__"));
+        assertFalse(mayIgnore(Naming.KAZOO, MARK + "lock-"));
+        for (String other : List.of(kazoo, curator + "lock-", MARK + "lock-", "x-72566192268746882-")) {
+            assertFalse(mayIgnore(Naming.DEFAULT, other));
+        }
     }
 
-    private static String advice(Naming own, String other) throws Exception {
-        return own.adviceBeside(Layout.queue("/lock", List.of(other + "0000000001"), parse("")).get(0));
+    @Test
+    void companionsAreRecognized() throws Exception {
+        for (JsonElement element : samples("companions").getAsJsonArray()) {
+            JsonObject sample = element.getAsJsonObject();
+            List<String> names = List.of(sample.get("name").getAsString());
+            assertEquals(sample.get("is").getAsBoolean(), Layout.queue("/lock", names, parse("")).isEmpty(), sample.toString());
+        }
+    }
+
+    @Test
+    void aLatchKeyLiesBetweenTheKeysAheadAndTheOwnNumber() throws Exception {
+        for (JsonElement element : samples("latchKeys").getAsJsonArray()) {
+            JsonObject sample = element.getAsJsonObject();
+            List<Layout.Child> ahead = new ArrayList<>();
+            for (JsonElement name : sample.getAsJsonArray("ahead")) {
+                ahead.add(child(name.getAsString()));
+            }
+            assertEquals(sample.get("key").getAsLong(), Layout.highestLatchKey(ahead), sample.toString());
+            assertEquals(sample.get("stays").getAsBoolean(), Layout.isInLatchOrder(child(sample.get("own").getAsString()), ahead),
+                    sample.toString());
+        }
+    }
+
+    private static Layout.Child child(String name) throws Exception {
+        return Layout.queue("/leader", List.of(name), LockRecord.parse("/leader", Layout.ELECTION, null, 0, 0)).get(0);
+    }
+
+    private static boolean mayIgnore(Naming own, String other) throws Exception {
+        return own.mayBeIgnoredBy(child(other + "0000000001"));
     }
 }

@@ -1,5 +1,6 @@
 package io.quorate.locks;
 
+import static io.quorate.locks.ServerTestBase.contenders;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -53,9 +54,9 @@ class LockTest {
         client.close();
     }
 
-    private List<String> awaitChildren(String path, int count) throws Exception {
+    private List<String> awaitContenders(String path, int count) throws Exception {
         while (true) {
-            List<String> names = client.getChildren().forPath(path);
+            List<String> names = contenders(client, path);
             if (names.size() == count) {
                 return names;
             }
@@ -65,7 +66,7 @@ class LockTest {
 
     /** Does not wait for the response, which the interrupt could overtake. */
     private void revoke(String path) throws Exception {
-        client.setData().inBackground().forPath(path + "/" + awaitChildren(path, 1).get(0), "__REVOKE__".getBytes(UTF_8));
+        client.setData().inBackground().forPath(path + "/" + awaitContenders(path, 1).get(0), "__REVOKE__".getBytes(UTF_8));
     }
 
     @Test
@@ -80,8 +81,8 @@ class LockTest {
     @Test
     void anInnerLockDoesNotClearTheInterruptOfAnOuterOne() {
         assertThrows(LockException.Stopped.class, () -> lock.run(outer -> {
-            new DistributedLock(client, "/inner").run(inner -> {
-                String node = "/inner/" + awaitChildren("/inner", 1).get(0);
+            new DistributedLock(client, "/inner").call(inner -> {
+                String node = "/inner/" + awaitContenders("/inner", 1).get(0);
                 revoke("/lock");
                 while (!outer.isStopping()) {
                     Thread.yield();
@@ -90,6 +91,7 @@ class LockTest {
                 while (!inner.isStopping()) {
                     Thread.yield();
                 }
+                return null;
             });
             Thread.sleep(Long.MAX_VALUE);
         }));
@@ -131,7 +133,7 @@ class LockTest {
             held.fork(task -> {
                 assertThrows(InterruptedException.class, () -> Thread.sleep(Long.MAX_VALUE));
                 Thread.sleep(300);
-                contenders.set(client.getChildren().forPath("/lock").size());
+                contenders.set(contenders(client, "/lock").size());
             });
             throw failure;
         })));
@@ -143,19 +145,21 @@ class LockTest {
         lock.run(held -> {
             Thread waiter = new Thread(() -> assertThrows(InterruptedException.class, () -> lock.run(second -> fail())));
             waiter.start();
-            awaitChildren("/lock", 2);
+            awaitContenders("/lock", 2);
             waiter.interrupt();
             waiter.join();
-            awaitChildren("/lock", 1);
+            awaitContenders("/lock", 1);
         });
     }
 
     @Test
     void aFreeLockIsGrantedByItsCreateWithTheClientsNamespaceAndAcl() throws Exception {
         lock.run(held -> {
-            String node = "/lock/" + awaitChildren("/lock", 1).get(0);
+            String node = "/lock/" + awaitContenders("/lock", 1).get(0);
             assertEquals(client.checkExists().forPath(node).getCzxid(), held.token());
-            for (String path : List.of("/lock", node)) {
+            String companion = "/lock/"
+                    + client.getChildren().forPath("/lock").stream().filter(Layout::isCompanion).findAny().get();
+            for (String path : List.of("/lock", node, companion)) {
                 assertEquals("digest", client.getACL().forPath(path).get(0).getId().getScheme());
             }
         });
@@ -173,7 +177,7 @@ class LockTest {
                 throw new IllegalStateException(error);
             }
         });
-        awaitChildren("/election", 0);
+        awaitContenders("/election", 0);
     }
 
     @Test

@@ -1,5 +1,6 @@
 package io.quorate.locks;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -31,6 +32,7 @@ class PathTest extends ServerTestBase {
         InterProcessMutex plain = new InterProcessMutex(client, "/leader");
         assertEquals(Optional.empty(), election.leader());
         election.run(term -> {
+            assertEquals(1, client.getChildren().forPath("/leader").size());
             assertFalse(plain.acquire(0, SECONDS));
             Leader leader = election.leader().orElseThrow();
             assertEquals("new", leader.identity());
@@ -44,7 +46,8 @@ class PathTest extends ServerTestBase {
     @Test
     void javaRecipeNamesExcludeOtherNames() throws Exception {
         new DistributedLock(client, "/lock", Options.DEFAULT.withJavaRecipeNames()).run(held -> {
-            assertTrue(onlyChild("/lock").contains("-x-" + client.getZookeeperClient().getZooKeeper().getSessionId() + "-0"));
+            long session = client.getZookeeperClient().getZooKeeper().getSessionId();
+            assertTrue(firstContender("/lock").contains("-x-" + session + "-0"));
             assertFalse(lock.tryRun(Duration.ZERO, inner -> fail()));
         });
     }
@@ -57,6 +60,16 @@ class PathTest extends ServerTestBase {
         assertEquals(before, client.checkExists().forPath("/lock"));
         client.setData().forPath("/lock", new byte[0]);
         lock.run(Lease::check);
+    }
+
+    @Test
+    void aShellPassesThePathOfAnAdvisedCommandUnchanged() throws Exception {
+        String path = "/a b 'c' \"$HOME\";*";
+        client.create().forPath(path);
+        String message = assertThrows(IncompatiblePath.class, () -> new DistributedLock(client, path).run(held -> fail()))
+                .getMessage();
+        Process shell = new ProcessBuilder("sh", "-c", "quorate() { printf '<%s>' \"$@\"; }; " + message.split("`")[1]).start();
+        assertEquals("<set><" + path + "><>", new String(shell.getInputStream().readAllBytes(), UTF_8));
     }
 
     @Test

@@ -31,12 +31,12 @@ class QueueTest extends ServerTestBase {
         for (int waiter = 0; waiter < 40; waiter++) {
             crowd.add(spawn(() -> new DistributedLock(client, "/lock").call(held -> {
                 assertTrue(last.getAndSet(held.token()) < held.token());
-                int znodes = client.getChildren().forPath("/lock").size();
+                int znodes = contenders(client, "/lock").size();
                 assertEquals(held.token(), last.get());
                 return znodes;
             })));
         }
-        awaitChildren("/lock", 1 + LocalQueues.ADMITTED_MAX);
+        awaitContenders("/lock", 1 + LocalQueues.ADMITTED_MAX);
         assertFalse(lock.tryRun(Duration.ZERO, held -> fail()));
         assertFalse(lock.tryRun(Duration.ofMillis(5), held -> fail()));
         client.delete().forPath(gate);
@@ -52,7 +52,7 @@ class QueueTest extends ServerTestBase {
                 assertEquals(identity, record("/lock").identity());
                 return held.token() == client.checkExists().forPath("/lock").getPzxid();
             })));
-            awaitChildren("/lock", 1 + waiters.size());
+            awaitContenders("/lock", 1 + waiters.size());
         }
         client.delete().forPath(gate);
         assertEquals(List.of(false, true, true, true), waiters.stream().map(it -> it.join()).collect(Collectors.toList()));
@@ -64,12 +64,12 @@ class QueueTest extends ServerTestBase {
         DistributedLock next = new DistributedLock(client, "/lock");
         CompletableFuture<Long> first = spawn(() -> lock.call(held -> {
             next.close();
-            awaitChildren("/lock", 1);
+            awaitContenders("/lock", 1);
             return held.token();
         }));
-        awaitChildren("/lock", 2);
+        awaitContenders("/lock", 2);
         CompletableFuture<Long> second = spawn(() -> next.call(Lease::token));
-        awaitChildren("/lock", 3);
+        awaitContenders("/lock", 3);
         client.delete().forPath(gate);
         long token = first.join();
         assertInstanceOf(LockException.Stopped.class, failureOf(second));
@@ -83,16 +83,16 @@ class QueueTest extends ServerTestBase {
         QuorateExtension.Link link = quorate.link();
         DistributedLock next = new DistributedLock(start(builder(link.connect())), "/lock");
         CompletableFuture<Long> first = spawn(() -> lock.call(Lease::token));
-        awaitChildren("/lock", 2);
+        awaitContenders("/lock", 2);
         spawn(() -> next.call(Lease::token));
-        awaitChildren("/lock", 3);
+        awaitContenders("/lock", 3);
         link.freeze();
         client.delete().forPath(gate);
         first.join();
         assertNotEquals("", record("/lock").holder());
         next.close();
         link.heal();
-        awaitChildren("/lock", 0);
+        awaitContenders("/lock", 0);
         assertEquals("", record("/lock").holder());
     }
 

@@ -5,11 +5,14 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import io.quorate.locks.testing.QuorateExtension;
+import java.util.Comparator;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Predicate;
+import java.util.stream.Collectors;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.retry.RetryOneTime;
@@ -83,8 +86,17 @@ abstract class ServerTestBase {
         assertThrows(InterruptedException.class, () -> Thread.sleep(Long.MAX_VALUE));
     }
 
-    void awaitChildren(String path, int count) {
-        await(() -> client.checkExists().forPath(path) != null && client.getChildren().forPath(path).size() == count);
+    /** Returns the children in order, without the companions of those that exist. */
+    static List<String> contenders(CuratorFramework client, String path) throws Exception {
+        List<String> names = client.getChildren().forPath(path);
+        Predicate<String> isPaired = name -> name.contains("-kazoo-")
+                && names.stream().filter(it -> it.startsWith(name.substring(0, Layout.MARK_LENGTH))).count() == 2;
+        return names.stream().filter(isPaired.negate()).sorted(Comparator.comparing(it -> it.substring(it.length() - 10)))
+                .collect(Collectors.toList());
+    }
+
+    void awaitContenders(String path, int count) {
+        await(() -> client.checkExists().forPath(path) != null && contenders(client, path).size() == count);
     }
 
     LockRecord record(String path) throws Exception {
@@ -99,14 +111,14 @@ abstract class ServerTestBase {
     }
 
     void revoke(String path) {
-        spawn(() -> client.setData().forPath(onlyChild(path), "__REVOKE__".getBytes(UTF_8))).join();
+        spawn(() -> client.setData().forPath(firstContender(path), "__REVOKE__".getBytes(UTF_8))).join();
     }
 
     void deleteHolder(String path) {
-        spawn(() -> client.delete().forPath(onlyChild(path))).join();
+        spawn(() -> client.delete().forPath(firstContender(path))).join();
     }
 
-    String onlyChild(String path) throws Exception {
-        return path + "/" + client.getChildren().forPath(path).get(0);
+    String firstContender(String path) throws Exception {
+        return path + "/" + contenders(client, path).get(0);
     }
 }

@@ -52,7 +52,7 @@ class StopTest extends ServerTestBase {
             held.onStop(() -> {
                 late.get(60, SECONDS);
                 new DistributedLock(client, "/other").run(other -> { });
-                contenders.set(client.getChildren().forPath("/lock").size());
+                contenders.set(contenders(client, "/lock").size());
             });
             revoke("/lock");
             sleepUntilInterrupted();
@@ -70,12 +70,12 @@ class StopTest extends ServerTestBase {
             started.countDown();
             sleepUntilInterrupted();
             lock.close();
-            awaitChildren("/lock", 1);
+            awaitContenders("/lock", 1);
             return 7;
         }));
         started.await();
         CompletableFuture<Long> waiter = spawn(() -> lock.call(Lease::token));
-        awaitChildren("/lock", 2);
+        awaitContenders("/lock", 2);
         lock.close();
         assertEquals(List.of(), client.getChildren().forPath("/lock"));
         assertEquals(7, holder.join());
@@ -106,7 +106,7 @@ class StopTest extends ServerTestBase {
             revoke("/lock");
             sleepUntilInterrupted();
             spawn(() -> {
-                awaitChildren("/taken", 2);
+                awaitContenders("/taken", 2);
                 deleteHolder("/lock");
                 return null;
             });
@@ -168,12 +168,12 @@ class StopTest extends ServerTestBase {
         occupy("/lock");
         Election election = new Election(client, "/election");
         spawn(() -> {
-            awaitChildren("/lock", 2);
+            awaitContenders("/lock", 2);
             election.close();
             return null;
         });
         election.run(term -> lock.run(held -> fail()));
-        awaitChildren("/lock", 1);
+        awaitContenders("/lock", 1);
     }
 
     @Test

@@ -4,6 +4,7 @@ import io.quorate.locks.DistributedLock;
 import io.quorate.locks.Lease;
 import io.quorate.locks.LockException.Stopped;
 import io.quorate.locks.Work;
+import io.quorate.locks.internal.Reservable;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.CompletableFuture;
@@ -25,23 +26,30 @@ final class Job implements Lease {
     private final Thread thread = Thread.currentThread();
     private final String name;
     private final DistributedLock lock;
+    private final Reservation reservation;
     /** Completes with null if the lock is taken. */
     private final CompletableFuture<Lease> granted = new CompletableFuture<>();
+    private volatile boolean hasBegun;
     private Instant stopAt;
     private boolean isRunning;
     private boolean isInterrupted;
     private boolean isOver;
 
-    Job(String name, DistributedLock lock) {
+    Job(String name, DistributedLock lock, Reservation reservation) {
         this.name = name;
         this.lock = lock;
+        this.reservation = reservation;
     }
 
     /** Tries once. The caller must call {@link #release} in any case. */
     boolean acquire() throws InterruptedException, ExecutionException {
         Thread keeper = new Thread(() -> {
             try {
-                lock.tryRun(Duration.ZERO, this::keep);
+                // ShedLock returns the job's own result, which an exception from the unlock would replace.
+                lock.tryCall(Duration.ZERO, held -> {
+                    keep(held);
+                    return true;
+                });
                 granted.complete(null);
                 released.complete(null);
             } catch (Exception | Error error) {
@@ -55,6 +63,7 @@ final class Job implements Lease {
     }
 
     private synchronized void keep(Lease held) {
+        ((Reservable) held).deferExitWhile(() -> !hasBegun || reservation.isProtecting());
         granted.complete(held);
         while (!isOver) {
             Instant now = ClockProvider.now();
@@ -74,6 +83,7 @@ final class Job implements Lease {
 
     /** Starts forwarding the stop signal. */
     synchronized void begin() {
+        hasBegun = true;
         isRunning = true;
         onStop(this::interruptOnce);
     }

@@ -80,8 +80,9 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         String name = configuration.getName();
-        Job job = new Job(name, new DistributedLock(client, path + "-holders/" + URLEncoder.encode(name, UTF_8), options));
         Reservation reservation = new Reservation(client, ZKPaths.makePath(path, name));
+        DistributedLock lock = new DistributedLock(client, path + "-holders/" + URLEncoder.encode(name, UTF_8), options);
+        Job job = new Job(name, lock, reservation);
         jobs.put(job, new CompletableFuture<>());
         boolean isStarted = false;
         try {

@@ -22,6 +22,8 @@ final class Reservation {
     private final CuratorFramework client;
     private final String path;
     private int version;
+    /** The end of this run's reservation. While a write is unconfirmed, it is the earlier of the two possible times. */
+    private volatile Instant certainUntil = Instant.EPOCH;
 
     Reservation(CuratorFramework client, String path) {
         this.client = client;
@@ -50,6 +52,9 @@ final class Reservation {
     /** Returns false if another run has replaced the reservation, even one that has ended since. */
     boolean change(Instant until) throws Exception {
         byte[] data = encode(until);
+        if (until.isBefore(certainUntil)) {
+            certainUntil = until;
+        }
         try {
             client.setData().withVersion(version).forPath(path, data);
         } catch (BadVersionException error) {
@@ -60,7 +65,13 @@ final class Reservation {
             }
         }
         version++;
+        certainUntil = until;
         return true;
+    }
+
+    /** Returns true while this run's reservation keeps other runs from starting. It sends no request. */
+    boolean isProtecting() {
+        return certainUntil.isAfter(ClockProvider.now());
     }
 
     /** ShedLock's provider writes three decimals, so nine tell our write from its write of the same time. */

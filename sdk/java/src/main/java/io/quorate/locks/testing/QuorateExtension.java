@@ -5,6 +5,7 @@ import static java.nio.file.StandardCopyOption.REPLACE_EXISTING;
 
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
+import io.quorate.locks.internal.EndedTests;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStream;
@@ -73,6 +74,7 @@ public final class QuorateExtension implements BeforeEachCallback, AfterEachCall
 
     @Override
     public void afterEach(ExtensionContext context) throws InterruptedException {
+        EndedTests.add();
         if (process != null) {
             process.destroy();
             process.waitFor();

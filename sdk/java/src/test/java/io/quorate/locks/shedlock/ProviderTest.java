@@ -91,7 +91,8 @@ class ProviderTest {
     private void lose(QuorateLockProvider used, String name, Duration atLeast, Consumer<String> meanwhile) throws Exception {
         SimpleLock lock = used.lock(lockConfig(name, LONG, atLeast)).orElseThrow();
         String holders = "/shedlock-holders/" + name;
-        client.delete().inBackground().forPath(holders + "/" + client.getChildren().forPath(holders).get(0));
+        String holder = client.getChildren().forPath(holders).stream().filter(it -> it.contains("-lock-")).findAny().get();
+        client.delete().inBackground().forPath(holders + "/" + holder);
         awaitSignal();
         meanwhile.accept(name);
         assertInstanceOf(Lost.class, assertThrows(LockException.class, lock::unlock).getCause());
@@ -103,6 +104,14 @@ class ProviderTest {
         assertLocked("default");
         lose(provider.withEarlyTakeover(), "early", Duration.ZERO, this::assertUnlocked);
         lose(provider.withEarlyTakeover(), "minimum", LONG, this::assertLocked);
+    }
+
+    @Test
+    void aJobThatLeavesItsLoopAtTheSignalKeepsItsOwnResult() {
+        SimpleLock lock = overdue();
+        assertTrue(QuorateLockProvider.currentLease().isStopping());
+        lock.unlock();
+        assertUnlocked("job");
     }
 
     @Test
