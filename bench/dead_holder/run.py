@@ -156,7 +156,7 @@ def start_setups(options: argparse.Namespace, directory: Path, cleanup: contextl
         client = KazooClient(server, timeout=30)
         client.start(timeout=WAIT_SECONDS)
         cleanup.callback(client.stop)
-        return lambda path: len(client.get_children(path))
+        return lambda path: sum("-kazoo-" not in name for name in client.get_children(path))
 
     def elect(path: str, *command: str) -> list[str]:
         return [binary, "elect", path, "--server", quorate, f"--session-timeout={SESSION_SECONDS}s", *command]

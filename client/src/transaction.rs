@@ -315,23 +315,13 @@ impl Transaction {
             .collect();
         let sent = crate::operation::send(&self, &self.client, self.policy);
         crate::operation::Sent::driven(async move {
-            match sent.await? {
-                Ok(committed) => Ok(committed),
-                Err(Failed {
-                    index,
-                    reason,
-                    repeated,
-                }) => {
-                    let (word, path) = names
-                        .get(index)
-                        .map_or(("commit", ""), |(word, path)| (word, path.as_str()));
-                    Err(Error::Refused {
-                        target: Target::write(word, path).at(index),
-                        reason,
-                        repeated,
-                    })
-                }
-            }
+            sent.await?.map_err(|failed| {
+                let (word, path) = names
+                    .get(failed.index)
+                    .map_or(("commit", ""), |(word, path)| (word, path.as_str()));
+                let target = Target::write(word, path).at(failed.index);
+                failed.into_error(target)
+            })
         })
     }
 }
@@ -345,6 +335,16 @@ pub(crate) struct Failed {
     index: usize,
     reason: Reason,
     repeated: bool,
+}
+
+impl Failed {
+    pub(crate) fn into_error(self, target: Target) -> Error {
+        Error::Refused {
+            target,
+            reason: self.reason,
+            repeated: self.repeated,
+        }
+    }
 }
 
 impl Prepare for Transaction {

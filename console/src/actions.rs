@@ -10,7 +10,7 @@ use maud::{Markup, html};
 
 use quorate_client::Reason;
 use quorate_protocol::ZnodePath;
-use quorate_recipes::revoke_holder;
+use quorate_recipes::{delete_holder, revoke_holder};
 use quorate_server::admin::access::is_same;
 use quorate_server::locks::Contender;
 
@@ -359,10 +359,7 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
             return done.map(|()| String::new()).or_fail(Status::Conflict);
         }
         "step_down" | "revoke" => match (holder(visit).await?, visit.value("force")) {
-            ((holder, _), Some(_)) => match visit.client().await?.delete(&holder.path).await {
-                Err(error) if !error.is(Reason::NoNode) => return Err(error.into()),
-                _ => {}
-            },
+            ((holder, _), Some(_)) => delete_holder(visit.client().await?, &holder.path).await?,
             ((holder, true), None) => {
                 let asked =
                     revoke_holder(visit.client().await?, &holder.path, visit.text("reason"));

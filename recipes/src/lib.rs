@@ -188,6 +188,8 @@ pub use job::run::JobRun;
 pub use job::status::{JobState, JobStatus, PeriodDone};
 pub use lock::acquire::Acquire;
 pub use lock::cause::{Cause, report_killed};
+#[doc(hidden)]
+pub use lock::companion::delete_holder;
 pub use lock::election;
 pub use lock::election::{Election, HealthState, Leadership, Term};
 pub use lock::guard::Guard;

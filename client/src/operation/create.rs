@@ -1,27 +1,22 @@
-//! Creating a znode, in every mode; a protected create finds out whether a lost request was
-//! applied.
+//! Creating a znode, in every mode.
+
+mod protected;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::request::{Create as CreateRequest, CreateTtl};
-use quorate_protocol::{AclEntry, CreateMode, Request, SessionId, Stat, ZnodePath};
-use tokio::runtime::Handle;
+use quorate_protocol::{AclEntry, CreateMode, Request, Stat, ZnodePath};
 
-use super::{
-    Backoff, Policy, Prepare, Prepared, Sent, decoded, invalid_path, operation, retried, send_once,
-};
+pub use self::protected::Pair;
+use super::{Policy, Prepare, Prepared, Sent, decoded, invalid_path, operation, retried};
 use crate::client::Client;
-use crate::error::{Error, Outcome, Reason, Target};
-use crate::recursive::join;
+use crate::error::{Error, Target};
 use crate::session::request_queue::Answer;
 
 /// The beginning of a protected znode's name, before 32 hexadecimal digits, a hyphen and the name
 /// asked for. As in Curator, whose locks sort by the part behind it.
 const PROTECTED_PREFIX: &str = "_c_";
-
-/// The longest pause between attempts to find out what became of a protected znode.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A znode that was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -254,6 +249,17 @@ impl Create {
         protected
     }
 
+    /// Like [`Create::delete_if_dropped`], and then sends it. With a `companion`, the same transaction creates a sibling of that
+    /// name, with the same mark, data, mode and ACL. Not a stable API.
+    #[doc(hidden)]
+    pub fn send_with_companion(self, companion: Option<&str>) -> Sent<Pair> {
+        let create = self.delete_if_dropped();
+        match create.protection.clone() {
+            Some(protection) => protected::send(create, protection, companion),
+            None => unreachable!("delete_if_dropped sets the protection"),
+        }
+    }
+
     /// The path with the mark in the name.
     fn marked_path(&self) -> String {
         match &self.protection {
@@ -265,177 +271,12 @@ impl Create {
         }
     }
 
-    fn send_any(mut self) -> Sent<Created> {
+    fn send_any(self) -> Sent<Created> {
         let Some(protection) = self.protection.clone() else {
             return super::send(&self, &self.client, self.policy);
         };
-        // Sent again blindly, it would make a second znode.
-        self.policy.idempotent = false;
-        let prepared = match self.prepare(&self.client) {
-            Ok(prepared) => prepared,
-            Err(error) => return Sent::failed(error),
-        };
-        let (done, answer) = tokio::sync::oneshot::channel();
-        let target = prepared.target.clone();
-        // The clean-up must outlast the caller's runtime, if that is not the session's.
-        let runtime = self.client.runtime().clone();
-        let _runtime = runtime.enter();
-        let first = self.attempt(&prepared);
-        // The first attempt has its place; what follows is carried to its end by a task of its own.
-        let process = self.client.process().clone();
-        process.spawn(async move {
-            let client = self.client.clone();
-            let result = self.protect(&protection, prepared, first).await;
-            let result = result.map(|created| Unclaimed {
-                claim: Some((created, client)),
-                delete_if_dropped: protection.delete_if_dropped,
-                runtime: Handle::current(),
-            });
-            // If the caller has gone, the result is dropped here.
-            done.send(result).ok();
-        });
-        Sent::driven(async move {
-            let answer = answer.await;
-            let lost = Err(Error::Closed { target, sent: true });
-            answer.unwrap_or(lost).and_then(Unclaimed::claim)
-        })
-    }
-
-    fn attempt(&self, prepared: &Prepared) -> Sent<Created> {
-        send_once(
-            &self.client,
-            prepared.target.clone(),
-            &prepared.request,
-            None,
-            self.policy,
-            Self::decode,
-        )
-    }
-
-    async fn protect(
-        &self,
-        protection: &Protection,
-        prepared: Prepared,
-        first: Sent<Created>,
-    ) -> Result<Created, Error> {
-        let mut result = first.await;
-        let mut backoff = Backoff::new(&self.client, PAUSE_MAX);
-        loop {
-            let error = match result {
-                // A plain name that exists with our mark in it is ours.
-                Err(error)
-                    if (error.outcome() != Outcome::NotApplied || error.is(Reason::NodeExists))
-                        && !error.needs_new_session() =>
-                {
-                    error
-                }
-                other => return other,
-            };
-            let session = self.client.session();
-            match self.find(protection, session).await {
-                Ok(Some(created)) => return Ok(created),
-                Ok(None) => {
-                    // Nor one that answers at once that it has failed. One that was lost is another matter.
-                    if matches!(error, Error::Refused { .. }) {
-                        backoff.wait().await;
-                    }
-                    result = self.attempt(&prepared).await;
-                }
-                // The caller learns that the outcome is unknown.
-                Err(found) if found.needs_new_session() => return Err(found_over(&error, &found)),
-                Err(found) if found.is_retryable() => {
-                    // A busy server that refuses at once must not be flooded.
-                    backoff.wait().await;
-                    result = Err(error);
-                }
-                Err(_) => return Err(error),
-            }
-        }
-    }
-
-    /// Looks for the znode by its mark.
-    async fn find(
-        &self,
-        protection: &Protection,
-        session: Option<SessionId>,
-    ) -> Result<Option<Created>, Error> {
-        let (parent, _) = self.path.rsplit_once('/').unwrap_or(("", ""));
-        let parent = if parent.is_empty() { "/" } else { parent };
-        // The server may be behind the one that was lost.
-        self.client.sync(parent).await?;
-        // All of them may be more than an answer holds.
-        let page = self
-            .client
-            .children_after(parent, &protection.mark)
-            .limit(1);
-        let names = match page.await {
-            Err(error) if error.is(Reason::Unimplemented) => {
-                self.client.children(parent).await.map(|(names, _)| names)
-            }
-            page => page.map(|page| page.names),
-        };
-        let names = match names {
-            Ok(names) => names,
-            Err(error) if error.is(Reason::NoNode) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let ours = names
-            .iter()
-            .find(|name| name.starts_with(&*protection.mark));
-        let Some(name) = ours else { return Ok(None) };
-        let path = join(parent, name);
-        let Some(stat) = self.client.exists(&path).await? else {
-            return Ok(None);
-        };
-        let owner = SessionId::new(stat.ephemeral_owner);
-        if self.plan.ephemeral && owner != session {
-            // Of our last session: it goes with it, and is not ours any more.
-            self.client.delete(&path).guaranteed().send().await?;
-            return Ok(None);
-        }
-        Ok(Some(Created { path, stat }))
-    }
-}
-
-/// A znode whose creator may have gone: deleted if this is dropped, where that was requested.
-struct Unclaimed {
-    claim: Option<(Created, Client)>,
-    delete_if_dropped: bool,
-    runtime: Handle,
-}
-
-impl Unclaimed {
-    fn claim(mut self) -> Result<Created, Error> {
-        match self.claim.take() {
-            Some((created, _)) => Ok(created),
-            None => unreachable!("it is claimed once"),
-        }
-    }
-}
-
-impl Drop for Unclaimed {
-    fn drop(&mut self) {
-        if let Some((created, client)) = self.claim.take()
-            && self.delete_if_dropped
-        {
-            // It may be dropped outside of the runtime.
-            let _runtime = self.runtime.enter();
-            drop(client.delete(&created.path).guaranteed().send());
-        }
-    }
-}
-
-fn found_over(error: &Error, over: &Error) -> Error {
-    let target = error.target().clone();
-    match over {
-        Error::SessionExpired { .. } => Error::SessionExpired { target, sent: true },
-        Error::AuthFailed { .. } => Error::AuthFailed { target, sent: true },
-        Error::NotLetIn { fault, .. } => Error::NotLetIn {
-            target,
-            sent: true,
-            fault: *fault,
-        },
-        _ => Error::Closed { target, sent: true },
+        let sent = protected::send(self, protection, None);
+        Sent::driven(async move { Ok(sent.await?.created) })
     }
 }
 

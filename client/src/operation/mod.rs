@@ -40,6 +40,8 @@ use tracing::field::{Empty, debug, display};
 
 pub(crate) use self::admin::auth_bytes;
 pub use self::admin::{Authenticate, Reconfigure, WhoAmI};
+#[doc(hidden)]
+pub use self::create::Pair;
 pub use self::create::{Create, Created};
 pub(crate) use self::create::{Plan, created as seen_created};
 pub use self::lists::{Changes, ChildrenAfter, History, Page};

@@ -9,7 +9,7 @@ use quorate_client::internal::LockUse;
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
-use crate::lock::contenders::{Contenders, Place, Position, Rule, after_loss, position};
+use crate::lock::contenders::{Contenders, Place, Position, Rule, after_loss};
 use crate::lock::election::Rank;
 use crate::lock::fast_path::FirstLook;
 use crate::lock::guard::{Grant, Guard};
@@ -423,7 +423,7 @@ impl Acquire {
     async fn is_free(&self, place: Option<&Place>) -> Result<bool, Error> {
         let candidates = self.line().read().await?;
         if let Some(place) = place {
-            return match position(&candidates, place.name(), self.rule()) {
+            return match place.position(&candidates, self.rule()) {
                 Position::First => Ok(true),
                 Position::After(_) => Ok(false),
                 Position::Missing => Err(self.line().displaced()),

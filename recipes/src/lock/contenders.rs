@@ -11,19 +11,19 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_client::operation::{Create, Created};
+use quorate_client::operation::{Pair, Sent};
 use quorate_client::watch::Watcher;
 use quorate_client::{AclEntry, Client, Reason, SessionId, Stat};
 
 use crate::lock::election::{Rank, RequestWatch};
 use crate::lock::fast_path::FirstLook;
 use crate::lock::grant::StoredRecord;
-use crate::lock::held_here;
 use crate::lock::lease::FencingToken;
 use crate::lock::naming::{self, Child, Naming, Parsed, Role};
 use crate::lock::revocation;
 use crate::lock::successor::Next;
 use crate::lock::wait_limit::{Obstacle, Waiting};
+use crate::lock::{companion, held_here, latch_key};
 use crate::shared::directory::{self, Kind, Lifetime};
 use crate::shared::sequence::Number;
 use crate::{Error, OnSessionLoss};
@@ -49,14 +49,21 @@ pub(crate) enum Rule {
 pub(crate) struct Candidate {
     pub(crate) name: String,
     pub(crate) parsed: Parsed,
+    pub(crate) has_companion: bool,
 }
 
 impl Candidate {
+    fn new(name: &str, parsed: Parsed) -> Self {
+        Self {
+            name: name.to_owned(),
+            parsed,
+            has_companion: false,
+        }
+    }
+
     #[cfg(test)]
     pub(crate) fn of(name: &str) -> Option<Self> {
-        let parsed = Parsed::of(name)?;
-        let name = name.to_owned();
-        Some(Self { name, parsed })
+        Some(Self::new(name, Parsed::of(name)?))
     }
 
     pub(crate) fn number(&self) -> Number {
@@ -136,6 +143,8 @@ pub(crate) struct Contenders {
     strangers: Arc<Mutex<HashMap<String, bool>>>,
     /// The directory is known to be ours.
     claimed: Arc<Mutex<bool>>,
+    /// The highest latch key in the last list of an election's candidates.
+    latch_key: Arc<Mutex<u64>>,
 }
 
 /// A place in the line. Dropping it gives the place up: the znode is deleted in the background, for
@@ -145,15 +154,20 @@ pub(crate) struct Place {
     client: Client,
     path: String,
     name: String,
+    /// The path of its companion.
+    pub(crate) companion: Option<String>,
     pub(crate) session: SessionId,
-    /// The zxid of its creation, which grows along the line.
+    /// The zxid of its creation, which grows along the line. Zero if the server has not reported it, as Apache ZooKeeper
+    /// before 3.8.4 does not for a place with a companion.
     pub(crate) created: FencingToken,
     /// The data of its znode.
     pub(crate) identity: String,
     /// The leader that this place follows, with the leader's own number.
     behind: Option<String>,
-    /// The znode that may have replaced it: the answer is not there yet.
-    moving_to: Option<String>,
+    /// The znode and companion that may have replaced it: the answer is not there yet.
+    moving_to: Option<(String, Option<String>)>,
+    /// The list against which its latch key was checked, until the wait uses it.
+    first_list: Option<Vec<Candidate>>,
     /// The record as it was when the place became first: a write of it begins there.
     pub(crate) record: Option<StoredRecord>,
     /// The lock's stat, if the list that was requested together with the create has shown this place as first.
@@ -168,18 +182,21 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    fn new(client: Client, created: Created, session: SessionId, identity: &str) -> Self {
+    fn new(client: Client, pair: Pair, session: SessionId, identity: &str) -> Self {
+        let Pair { created, companion } = pair;
         let path = created.path;
         let name = path.rsplit('/').next().unwrap_or_default().to_owned();
         Self {
             client,
             path,
             name,
+            companion,
             session,
             created: FencingToken::of(created.stat.czxid),
             identity: identity.to_owned(),
             behind: None,
             moving_to: None,
+            first_list: None,
             record: None,
             listed: None,
             before_joining: None,
@@ -197,11 +214,24 @@ impl Place {
         &self.name
     }
 
+    /// Returns its position. A place that has lost its companion is missing, because kazoo would not wait for it.
+    pub(crate) fn position(&self, candidates: &[Candidate], rule: Rule) -> Position {
+        let is_whole = |it: &Candidate| it.name == self.name && it.has_companion;
+        match self.companion.is_none() || candidates.iter().any(is_whole) {
+            true => position(candidates, &self.name, rule),
+            false => Position::Missing,
+        }
+    }
+
     /// Returns true, and keeps what the grant needs, if `look` shows this place as first.
     pub(crate) fn accept(&mut self, look: &FirstLook, rule: Rule) -> bool {
-        let is_first = position(&look.candidates, &self.name, rule) == Position::First;
+        let is_first = self.position(&look.candidates, rule) == Position::First;
         if is_first {
             (self.record, self.listed) = (Some(look.record.clone()), Some(look.listed));
+            // Every earlier holder has left, and every later one has yet to join, so this zxid serves as well.
+            if self.created.get() == 0 && look.candidates.len() == 1 {
+                self.created = FencingToken::of(look.listed.pzxid);
+            }
         }
         is_first
     }
@@ -212,8 +242,8 @@ impl Place {
     }
 
     /// From now on it may be that znode instead.
-    pub(crate) fn may_move_to(&mut self, path: &str) {
-        self.moving_to = Some(path.to_owned());
+    pub(crate) fn may_move_to(&mut self, path: &str, companion: Option<&str>) {
+        self.moving_to = Some((path.to_owned(), companion.map(str::to_owned)));
     }
 
     /// It is another znode now, behind that leader.
@@ -223,7 +253,9 @@ impl Place {
             .unwrap_or_default()
             .clone_into(&mut self.name);
         self.path = path;
-        self.moving_to = None;
+        if let Some((_, companion)) = self.moving_to.take_if(|(to, _)| *to == self.path) {
+            self.companion = companion;
+        }
         self.behind = Some(leader);
     }
 
@@ -240,11 +272,9 @@ impl Drop for Place {
         if !self.is_kept && self.client.session() == Some(self.session) {
             // It may be dropped outside of the runtime.
             let _runtime = self.runtime.enter();
-            for path in [Some(&self.path), self.moving_to.as_ref()]
-                .into_iter()
-                .flatten()
-            {
-                drop(self.client.delete(path).guaranteed().send());
+            companion::delete_in_background(&self.client, &self.path, self.companion.as_deref());
+            if let Some((path, companion)) = &self.moving_to {
+                companion::delete_in_background(&self.client, path, companion.as_deref());
             }
         }
     }
@@ -260,6 +290,7 @@ impl Contenders {
             lifetime: Lifetime::Persistent,
             strangers: Arc::default(),
             claimed: Arc::default(),
+            latch_key: Arc::default(),
         }
     }
 
@@ -280,6 +311,7 @@ impl Contenders {
         role: Role,
         identity: Option<&str>,
     ) -> Result<Place, Error> {
+        let mut corrected = None;
         loop {
             let Some(session) = self.client.session() else {
                 // No session now, or none any more: the request's error says which.
@@ -287,10 +319,20 @@ impl Contenders {
                 continue;
             };
             self.claim().await?;
-            let (create, identity) = self.creation(session, (naming, rank), role, identity);
+            let (create, identity) =
+                self.create(session, (naming, rank), role, identity, corrected);
             match create.await {
-                Ok(created) => {
-                    if let Some(place) = self.place(created, session, &identity) {
+                Ok(pair) => {
+                    let Some(mut place) = self.place(pair, session, &identity) else {
+                        continue;
+                    };
+                    if role != Role::Lead || place.companion.is_none() {
+                        return Ok(place);
+                    }
+                    let candidates = self.read().await?;
+                    corrected = latch_key::correction(place.name(), &candidates);
+                    if corrected.is_none() {
+                        place.first_list = Some(candidates);
                         return Ok(place);
                     }
                 }
@@ -301,34 +343,42 @@ impl Contenders {
         }
     }
 
-    /// Returns the request that creates a contender's znode, and the identity in it.
-    pub(crate) fn creation(
+    /// Sends the request that creates a contender's znodes, and returns it with their identity. Without a `key`, a candidate
+    /// takes its latch key from the last list.
+    pub(crate) fn create(
         &self,
         session: SessionId,
         (naming, rank): (Naming, Option<Rank>),
         role: Role,
         identity: Option<&str>,
-    ) -> (Create, String) {
-        let prefix = naming::prefix(self.kind, naming, role, session.get());
+        key: Option<u64>,
+    ) -> (Sent<Pair>, String) {
+        let is_universal =
+            naming == Naming::Universal && rank.is_none() && self.kind != Kind::Semaphore;
+        let prefix = match role {
+            Role::Lead if is_universal => latch_key::prefix(key.unwrap_or(*self.latch_key.lock())),
+            _ => naming::prefix(self.kind, naming, role, session.get()),
+        };
         let prefix = rank.map(Rank::label).unwrap_or_default() + &prefix;
         let identity = identity.map_or_else(|| session.to_string(), str::to_owned);
         let create = self.client.create(&self.child(&prefix), &identity);
         let create = create.ephemeral().sequential().acl(self.acl.clone());
-        (create.delete_if_dropped(), identity)
+        let companion = is_universal.then(|| companion::prefix(role));
+        (create.send_with_companion(companion), identity)
     }
 
-    /// Returns `None`, and deletes the znode, if a later session than `session` has created it.
-    pub(crate) fn place(
-        &self,
-        created: Created,
-        session: SessionId,
-        identity: &str,
-    ) -> Option<Place> {
-        if created.stat.ephemeral_owner != session.get() {
-            drop(self.client.delete(&created.path).guaranteed().send());
+    /// Returns `None`, and deletes the znodes, if a later session than `session` may have created them.
+    pub(crate) fn place(&self, pair: Pair, session: SessionId, identity: &str) -> Option<Place> {
+        let owner = SessionId::new(pair.created.stat.ephemeral_owner);
+        if owner.or(self.client.session()) != Some(session) {
+            companion::delete_in_background(
+                &self.client,
+                &pair.created.path,
+                pair.companion.as_deref(),
+            );
             return None;
         }
-        Some(Place::new(self.client.clone(), created, session, identity))
+        Some(Place::new(self.client.clone(), pair, session, identity))
     }
 
     pub(crate) fn is_claimed(&self) -> bool {
@@ -377,10 +427,15 @@ impl Contenders {
     /// Those of any read.
     pub(crate) async fn candidates(&self, names: &[String]) -> Result<Vec<Candidate>, Error> {
         let mut candidates = Vec::with_capacity(names.len());
+        let paired: HashSet<&str> = names
+            .iter()
+            .filter_map(|it| companion::mark_of(it))
+            .collect();
         let (mut numbered, mut strangers, mut hexadecimal) = (Vec::new(), Vec::new(), Vec::new());
         for name in names {
             let parsed = match Child::of(name) {
                 Child::Contender(parsed) => parsed,
+                Child::Companion => continue,
                 Child::Numbered(parsed) => {
                     numbered.push(self.unknown(name, parsed));
                     continue;
@@ -410,8 +465,14 @@ impl Contenders {
                     found,
                 });
             }
-            let name = name.clone();
-            candidates.push(Candidate { name, parsed });
+            let mark = naming::split_mark(name);
+            candidates.push(Candidate {
+                has_companion: mark.is_some_and(|(mark, _)| paired.contains(mark)),
+                ..Candidate::new(name, parsed)
+            });
+        }
+        if self.kind == Kind::Election {
+            *self.latch_key.lock() = latch_key::highest(&candidates);
         }
         if !numbered.is_empty() || !strangers.is_empty() || !hexadecimal.is_empty() {
             self.forget_strangers_but(names);
@@ -490,8 +551,7 @@ impl Contenders {
         if self.kind == Kind::Semaphore {
             parsed.role = Role::Permit;
         }
-        let name = name.to_owned();
-        Candidate { name, parsed }
+        Candidate::new(name, parsed)
     }
 
     /// Whether the child `leases` is that of a semaphore of Curator's, and no directory of the user's that
@@ -605,10 +665,13 @@ impl Contenders {
                 Some(look) => (None, look.candidates),
                 None => {
                     let record = is_soon.then(|| self.client.get(&self.path).send());
-                    (record, self.read().await?)
+                    match place.first_list.take() {
+                        Some(candidates) => (record, candidates),
+                        None => (record, self.read().await?),
+                    }
                 }
             };
-            let mut position = position(&candidates, place.name(), rule);
+            let mut position = place.position(&candidates, rule);
             if let (Position::First, Some(leader)) = (&position, &place.behind)
                 && candidates.iter().any(|other| other.name == *leader)
             {

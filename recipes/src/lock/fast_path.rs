@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Outcome, Reason, SessionId, Stat};
+use quorate_client::{Outcome, Reason, SessionId, Stat, Transaction};
 use tracing::Instrument as _;
 
 use crate::Error;
@@ -68,14 +68,13 @@ impl Contenders {
             let mark = directory::mark(self.kind);
             directory::creation(client, &self.path, mark, &self.acl, self.lifetime).send()
         });
-        let (create, identity) = self.creation(session, (naming, None), role, identity);
-        let create = create.send();
+        let (create, identity) = self.create(session, (naming, None), role, identity, None);
         let (children, record) = (
             client.children(&self.path).send(),
             client.get(&self.path).send(),
         );
         let place = match create.await {
-            Ok(created) => self.place(created, session, &identity),
+            Ok(pair) => self.place(pair, session, &identity),
             Err(error) if self.is_refused(&error, session) => {
                 self.set_claimed(false);
                 None
@@ -108,7 +107,9 @@ impl Contenders {
             }
             Err(error) => {
                 // The znode belongs to something else, which must not find our child there after the error.
-                if client.delete(place.path()).fail_fast().await.is_ok() {
+                let paths = place.companion.as_deref().into_iter().chain([place.path()]);
+                let deletes = paths.fold(client.transaction(), Transaction::delete);
+                if deletes.fail_fast().await.is_ok() {
                     place.keep();
                 }
                 Err(error)
@@ -186,6 +187,11 @@ impl Contenders {
             .before_joining
             .zip(place.listed)
             .is_some_and(|(before, now)| none_left_unrecorded(&before, &now));
+        // Nor can a contender that was ahead have skipped its write, if the record has changed since this one joined.
+        let is_settled = is_settled || {
+            let own = self.client.exists(place.path()).await?;
+            own.is_some_and(|own| own.czxid < seen.stat.mzxid)
+        };
         let is_done = |record: &Record| record.has_lock_delay;
         let change = |record: &mut Record| {
             let was_admitting =
@@ -218,6 +224,8 @@ fn none_left_unrecorded(before: &Stat, now: &Stat) -> bool {
 }
 
 /// Returns true if a child that is not `present` was created between the znode `last`, or the lock itself if that is empty, and `own`.
+///
+/// The number after `last` counts too, although its companion may have had it: the name does not show whether there was one.
 fn has_one_left_between(last: &str, own: &str, present: &[Candidate]) -> bool {
     let number = |name| Parsed::of(name).map(|it| it.number);
     let Some(own) = number(own) else {
@@ -228,5 +236,7 @@ fn has_one_left_between(last: &str, own: &str, present: &[Candidate]) -> bool {
         (None, first) => first.map_or(0, |first| own.distance_from(first)),
     };
     let is_ahead = |other: &&Candidate| own.distance_from(other.parsed.number) > 0;
-    usize::try_from(created).is_ok_and(|created| created > present.iter().filter(is_ahead).count())
+    let ahead = present.iter().filter(is_ahead);
+    let znodes: usize = ahead.map(|it| 1 + usize::from(it.has_companion)).sum();
+    usize::try_from(created).is_ok_and(|created| created > znodes)
 }

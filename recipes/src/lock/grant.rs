@@ -17,7 +17,7 @@ use quorate_client::{Committed, Outcome, Reason, SessionId, Stat, Zxid};
 use crate::lock::cause::Cause;
 use crate::lock::contenders::{Contenders, Place};
 use crate::lock::election::Rank;
-use crate::lock::lease::FencingToken;
+use crate::lock::lease::{FencingToken, Lease};
 use crate::lock::record::{Record, wall_time};
 use crate::lock::successor::Next;
 use crate::shared::directory::{Kind, refuse_strangers};
@@ -253,7 +253,7 @@ impl Contenders {
         Err(self.contended(&self.path))
     }
 
-    /// Gives back what the znode `node` held: the record says so, and the znode is gone, in one step. `next` has it
+    /// Gives back what `lease` held: the record says so, and its znodes are gone, in one step. `next` has it
     /// then, if it is still there. Goes on until that is so or the session is over. `granted` is the record as the grant left it.
     ///
     /// # Errors
@@ -263,11 +263,12 @@ impl Contenders {
     /// does not allow it: the znode stays for as long as the session lives.
     pub(crate) async fn release(
         &self,
-        (node, session): (&str, SessionId),
+        lease: &Lease,
         granted: StoredRecord,
         next: Option<Next>,
         (cause, reason): (Cause, &StopReason),
     ) -> Result<(), Error> {
+        let node = lease.node();
         // The write that records a grant by creation may have been lost, and may be repeated at any time.
         let unconfirmed = Some(granted.record.clone())
             .filter(|record| self.kind != Kind::Election && record.token.is_some());
@@ -320,11 +321,16 @@ impl Contenders {
             if let Some(next) = &successor {
                 transaction = transaction.check(&self.child(&next.name));
             }
+            if let Some(companion) = lease.companion() {
+                transaction = transaction.delete(companion);
+            }
             match transaction.await {
                 Ok(_) => return Ok(()),
-                Err(error) if error.target().index() == Some(NEXT) => known = Some(seen),
-                Err(error) if error.target().index() == Some(CHECK) && error.is(Reason::NoNode) => {
-                    return self.gone(session, may_be_done);
+                Err(error) if successor.is_some() && error.target().index() == Some(NEXT) => {
+                    known = Some(seen);
+                }
+                Err(error) if error.target().index() != Some(SET) && error.is(Reason::NoNode) => {
+                    return self.delete_rest(lease, &error, may_be_done).await;
                 }
                 Err(error) if error.is(Reason::BadVersion) => {}
                 Err(error) => {
@@ -340,7 +346,7 @@ impl Contenders {
                 }
             }
         }
-        self.delete_held(node, session, may_be_done).await
+        self.delete_held(lease, may_be_done).await
     }
 
     /// Gives back what was granted by [`Contenders::grant_shared`]: no record names its holder.
@@ -348,28 +354,61 @@ impl Contenders {
     /// # Errors
     ///
     /// As [`Contenders::release`].
-    pub(crate) async fn release_shared(&self, node: &str, session: SessionId) -> Result<(), Error> {
-        self.delete_held(node, session, false).await
+    pub(crate) async fn release_shared(&self, lease: &Lease) -> Result<(), Error> {
+        self.delete_held(lease, false).await
     }
 
     /// `may_be_done`: the znode may have been deleted by us already.
-    async fn delete_held(
+    async fn delete_held(&self, lease: &Lease, may_be_done: bool) -> Result<(), Error> {
+        let deleted = match lease.companion() {
+            None => self.client.delete(lease.node()).await,
+            Some(companion) => {
+                let both = self.client.transaction().delete(lease.node());
+                both.delete(companion).await.map(drop)
+            }
+        };
+        match deleted {
+            Ok(()) => Ok(()),
+            Err(error) if error.is(Reason::NoNode) => {
+                self.delete_rest(lease, &error, may_be_done).await
+            }
+            Err(_) => {
+                self.delete_each(lease).await?;
+                // Perhaps because it was gone.
+                self.gone(lease.session(), true)
+            }
+        }
+    }
+
+    /// Handles the `error` of a release that has found one of the holder's znodes missing.
+    async fn delete_rest(
         &self,
-        node: &str,
-        session: SessionId,
+        lease: &Lease,
+        error: &quorate_client::Error,
         may_be_done: bool,
     ) -> Result<(), Error> {
-        match self.client.delete(node).await {
-            Ok(()) => return Ok(()),
-            Err(error) if error.is(Reason::NoNode) => return self.gone(session, may_be_done),
-            Err(_) => {}
+        if lease.companion().is_some() {
+            self.delete_each(lease).await?;
         }
-        match self.client.delete(node).guaranteed().await {
-            // Perhaps because it was gone.
-            Ok(()) => self.gone(session, true),
-            Err(error) if error.needs_new_session() => Err(self.lost(StopReason::SessionOver)),
-            Err(error) => Err(error.into()),
+        // An earlier attempt would have deleted both znodes.
+        let is_contender_gone = error.target().index().is_none_or(|at| at == CHECK);
+        self.gone(lease.session(), may_be_done && is_contender_gone)
+    }
+
+    /// Deletes those of the holder's znodes that exist. Cancel safe: the deletes continue.
+    pub(crate) async fn delete_each(&self, lease: &Lease) -> Result<(), Error> {
+        let paths = lease.companion().into_iter().chain([lease.node()]);
+        let sent = Vec::from_iter(paths.map(|it| self.client.delete(it).guaranteed().send()));
+        for deleted in sent {
+            match deleted.await {
+                Ok(()) => {}
+                Err(error) if error.needs_new_session() => {
+                    return Err(self.lost(StopReason::SessionOver));
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
+        Ok(())
     }
 
     /// The znode is gone, and was held by `session`.

@@ -77,18 +77,12 @@ pub(crate) fn delay_close(options: &Options, lease: &Lease, record: Option<Store
                     let (cause, reason) = failure
                         .zip(lease.stop_reason())
                         .unwrap_or((Cause::ShutDown, StopReason::ShutDown));
-                    let held = (lease.node(), lease.session());
                     options
                         .line
-                        .release(held, record, None, (cause, &reason))
+                        .release(&lease, record, None, (cause, &reason))
                         .await
                 }
-                None => {
-                    options
-                        .line
-                        .release_shared(lease.node(), lease.session())
-                        .await
-                }
+                None => options.line.release_shared(&lease).await,
             }
         };
         // Without a server, the end of the session has to do.

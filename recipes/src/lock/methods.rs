@@ -18,8 +18,8 @@ macro_rules! lock_delay {
 /// The settings of a lock's znodes, for a recipe with `self.options` and `lock_delay`.
 macro_rules! znode_options {
     () => {
-        /// Sets the znode naming scheme, which determines the libraries that can share this lock. See
-        /// [`Naming`](crate::Naming).
+        /// Restricts the libraries that can share this lock, by its znode names. Default:
+        /// [`Naming::Universal`](crate::Naming::Universal).
         #[must_use]
         pub fn naming(mut self, naming: $crate::Naming) -> Self {
             self.options.naming = naming;

@@ -5,6 +5,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod cause;
+pub(crate) mod companion;
 pub(crate) mod contenders;
 pub mod election;
 pub(crate) mod fast_path;
@@ -12,6 +13,7 @@ pub(crate) mod grant;
 pub(crate) mod guard;
 pub(crate) mod hand_over;
 pub(crate) mod held_here;
+pub(crate) mod latch_key;
 pub(crate) mod lease;
 pub(crate) mod methods;
 pub(crate) mod metrics;

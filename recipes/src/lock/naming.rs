@@ -6,6 +6,7 @@
 //! wait for us depends on the [`Naming`] that we choose. Any other numbered child may be a
 //! contender of an unknown library: see [`Child`].
 
+use crate::lock::{companion, latch_key};
 use crate::shared::directory::Kind;
 use crate::shared::mark::is_mark;
 use crate::shared::sequence::Number;
@@ -22,7 +23,6 @@ pub enum Naming {
     /// subclass it with both `_NODE_NAME = "-lock-"` and `_EXCLUDE_NAMES = ["-lock-"]`; such a
     /// subclass is also mutually exclusive with Curator. A subclass that sets only `_NODE_NAME`
     /// provides no exclusion at all.
-    #[default]
     Curator,
     /// kazoo `Lock` names (`_c_…-__lock__0000000007`). Mutually exclusive with kazoo and
     /// go-zookeeper. Curator and ZooKeeper's own recipes do not wait for these contenders.
@@ -31,6 +31,10 @@ pub enum Naming {
     /// Mutually exclusive only with that recipe and the C recipe. go-zookeeper's lock fails if it
     /// finds such a name.
     JavaRecipe,
+    /// Curator's names, and a second znode with kazoo's. Mutually exclusive with Curator, kazoo, go-zookeeper, and ZooKeeper's
+    /// own Java and C recipes.
+    #[default]
+    Universal,
 }
 
 /// The kind of access that a contender wants, as far as its name tells.
@@ -68,9 +72,13 @@ const AHEAD: &str = "ahead-";
 
 /// Whether a semaphore's contender of this name does not mind others that ask for a permit at the same time.
 pub(crate) fn goes_ahead(name: &str) -> bool {
-    let behind_mark = name.strip_prefix("_c_").and_then(|rest| rest.get(32..));
-    let behind_mark = behind_mark.and_then(|rest| rest.strip_prefix('-'));
-    behind_mark.is_some_and(|rest| rest.starts_with(AHEAD))
+    split_mark(name).is_some_and(|(_, rest)| rest.starts_with(AHEAD))
+}
+
+/// Splits one of this crate's names after `_c_MARK-`.
+pub(crate) fn split_mark(name: &str) -> Option<(&str, &str)> {
+    let (digits, rest) = name.strip_prefix("_c_")?.split_once('-')?;
+    is_hexadecimal(digits, 32).then(|| name.split_at(name.len() - rest.len()))
 }
 
 /// A child of the directory, as far as its name tells.
@@ -87,12 +95,17 @@ pub(crate) enum Child {
     Other(&'static str),
     /// 32 hexadecimal digits: a holder of kazoo's `Semaphore` if it is ephemeral, or else a nested lock named after a hash.
     Hexadecimal,
+    /// The second znode of a contender: see [`companion`].
+    Companion,
     /// No contender.
     Stranger,
 }
 
 impl Child {
     pub(crate) fn of(name: &str) -> Self {
+        if companion::is_companion(name) {
+            return Self::Companion;
+        }
         if let Some(parsed) = Parsed::of(name) {
             return Self::Contender(parsed);
         }
@@ -137,6 +150,7 @@ impl Parsed {
         let found = PATTERNS.iter().find(|(pattern, _)| match *pattern {
             "x-" => is_zookeepers(head),
             "n_" => head == "n_",
+            "latch-" if latch_key::is_keyed(head) => true,
             // `block-7` is none, unless it is ephemeral.
             "latch-" | "lock-" | "lease-" => head
                 .strip_suffix(pattern)
@@ -228,9 +242,11 @@ pub(crate) fn prefix(kind: Kind, naming: Naming, role: Role, session: i64) -> St
         (_, Role::Lead) => "latch-".to_owned(),
         (_, Role::Permit) => format!("{AHEAD}lease-"),
         (_, Role::Exclusive) if kind == Kind::Semaphore => format!("{AHEAD}lock-"),
-        (Naming::Curator, Role::Shared) => "__READ__".to_owned(),
-        (Naming::Curator, Role::Exclusive) if kind == Kind::ReadWriteLock => "__WRIT__".to_owned(),
-        (Naming::Curator, Role::Exclusive) => "lock-".to_owned(),
+        (Naming::Curator | Naming::Universal, Role::Shared) => "__READ__".to_owned(),
+        (Naming::Curator | Naming::Universal, Role::Exclusive) if kind == Kind::ReadWriteLock => {
+            "__WRIT__".to_owned()
+        }
+        (Naming::Curator | Naming::Universal, Role::Exclusive) => "lock-".to_owned(),
         (Naming::Kazoo, Role::Shared) => "__rlock__".to_owned(),
         (Naming::Kazoo, Role::Exclusive) => "__lock__".to_owned(),
         (Naming::JavaRecipe, _) => format!("x-{session}-"),
@@ -271,6 +287,7 @@ mod tests {
                 Child::Numbered(_) => "numbered",
                 Child::Leases => "leases",
                 Child::Other(_) | Child::Hexadecimal => "other",
+                Child::Companion => "companion",
                 Child::Stranger => "stranger",
             };
             assert_eq!(seen, expected, "{name}");

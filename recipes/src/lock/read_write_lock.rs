@@ -32,6 +32,7 @@ use crate::shared::directory::Kind;
 /// reader has its own fencing token, and tokens increase across readers and writers. Readers do not
 /// wait for each other's znode writes when acquiring the lock.
 ///
+/// By default, the lock can be shared with the read/write locks of both Curator and kazoo.
 /// [`Naming::Curator`](crate::Naming::Curator) uses `__READ__` and `__WRIT__`, like Curator's
 /// `InterProcessReadWriteLock`. [`Naming::Kazoo`](crate::Naming::Kazoo) uses `__rlock__` and `__lock__`, like kazoo's
 /// `ReadLock` and `WriteLock`. [`Naming::JavaRecipe`](crate::Naming::JavaRecipe) does not support readers.

@@ -11,7 +11,7 @@ use quorate_client::{Client, Reason};
 use crate::Error;
 use crate::lock::contenders::Contenders;
 use crate::lock::lease::StopReason;
-use crate::lock::naming::{Parsed, Role};
+use crate::lock::naming::{Parsed, Role, split_mark};
 use crate::lock::record::Record;
 use crate::shared::directory::Kind;
 
@@ -165,12 +165,7 @@ pub(crate) fn take_over(leader: &str) -> String {
 
 /// Whether a contender's name was given by us.
 pub(crate) fn is_ours(name: &str) -> bool {
-    let mark = name
-        .strip_prefix("_c_")
-        .and_then(|rest| rest.split_once('-'));
-    mark.is_some_and(|(mark, _)| {
-        mark.len() == 32 && mark.bytes().all(|digit| digit.is_ascii_hexdigit())
-    })
+    split_mark(name).is_some()
 }
 
 /// Whether a contender's name was given by Curator: its mark is a UUID with hyphens, ours has none.

@@ -20,6 +20,11 @@ impl Number {
         self.0.wrapping_sub(earlier.0).cast_signed()
     }
 
+    /// Returns the number without a sign.
+    pub(crate) fn get(self) -> u64 {
+        self.0.into()
+    }
+
     /// As Apache ZooKeeper and Curator write it: ten digits, of a signed number.
     pub(crate) fn digits(self) -> String {
         format!("{:010}", self.0.cast_signed())

@@ -105,7 +105,7 @@ async fn a_waiter_on_a_runtime_that_shuts_down_leaves_the_queue() {
     let guard = lock.acquire().await.unwrap();
     let (waiter, observer) = (lock.clone(), client.clone());
     on_temporary_runtime(async move {
-        let has_queued = async { while observer.children("/lock").await.unwrap().0.len() < 2 {} };
+        let has_queued = async { while names(&observer, "/lock").await.len() < 2 {} };
         tokio::select! {
             _ = waiter.acquire().into_future() => panic!("the lock is taken"),
             () = has_queued => {}

@@ -21,7 +21,7 @@ const STEPS_MAX: usize = 200;
 /// Waits until a directory has so many children.
 async fn children(client: &Client, path: &str, count: usize) {
     let have = async || match client.children(path).await {
-        Ok((names, _)) => names.len(),
+        Ok((names, _)) => crate::setup::without_companions(&names).len(),
         Err(error) if error.is(Reason::NoNode) => 0,
         Err(error) => panic!("{error}"),
     };
@@ -459,7 +459,9 @@ async fn requests_per_hand_over(contenders: usize) -> f64 {
     // Heartbeats are requests, too: there is to be none of them meanwhile.
     let connect = || connect_for(&server, Duration::from_secs(300));
     let admin = connect().await;
-    let holder = Mutex::new(&admin, "/lock").acquire().await.unwrap();
+    // A long hold would add a watch on its companion.
+    let holder = Mutex::new(&admin, "/lock").naming(quorate_recipes::Naming::Curator);
+    let holder = holder.acquire().await.unwrap();
     let (told, mut order) = tokio::sync::mpsc::unbounded_channel();
     let mut waiting = tokio::task::JoinSet::new();
     // Only eight waiters of a client have znodes.

@@ -338,7 +338,7 @@ async fn a_job_that_has_failed_is_tried_again_by_another_and_all_can_read_why() 
                     assert!(is_first, "the other was next in line");
                     // Time for the other to stand in line.
                     let line = format!("{PATH}/lock");
-                    while run.lease().client().children(&line).await.unwrap().0.len() < 2 {
+                    while crate::setup::names(run.lease().client(), &line).await.len() < 2 {
                         tokio::task::yield_now().await;
                     }
                     Err("no paper")

@@ -113,7 +113,7 @@ async fn waiting_for_the_second_of_two_locks_does_not_count_against_the_first() 
             .acquire()
             .into_future(),
     );
-    let waiters = async || other.children("/b").await.unwrap().0;
+    let waiters = async || crate::setup::names(&other, "/b").await;
     until("it waits for the second lock", async || {
         waiters().await.len() == 2
     })

@@ -131,12 +131,13 @@ async fn a_program_that_polls_a_taken_lock_only_reads() {
         assert!(matches!(refused, Err(Error::WouldBlock { .. })));
         versions.push(holder.children("/lock").await.unwrap().1.cversion);
     }
-    assert_eq!(versions, [1; 3]);
+    assert_eq!(versions, [2; 3]);
 }
 
 #[tokio::test]
 async fn a_holder_whose_record_never_arrives_is_shown_with_its_token() {
     let (server, client) = start().await;
+    let _create = server.pass_next(OpCode::Multi);
     let lost = server.refuse_next(OpCode::Multi);
     let guard = Mutex::new(&client, "/lock")
         .identity("pod-7")
@@ -172,9 +173,9 @@ async fn a_token_exceeds_that_of_a_holder_that_came_and_went_while_a_response_wa
             names(&client, "/lock").await.len() == 2
         })
         .await;
-        // So that the next create is the contender's, and not that of the lock's znode.
+        // So that the next transaction is the contender's create, and not the record of an earlier grant.
         drop(last.write().wait_for_holder(Duration::from_millis(1)).await);
-        let lost = server.cut_after_commit(OpCode::Create2);
+        let lost = server.cut_after_commit(OpCode::Multi);
         let (last, between) = tokio::join!(last.write().into_future(), async {
             server.refuse_connections(true).await;
             lost.happened().await.unwrap();
@@ -257,7 +258,7 @@ async fn a_token_exceeds_that_which_another_library_took_from_its_own_znode() {
     lock.run(async |_| ()).await.unwrap();
     let other = client.create("/lock/lock-", "").ephemeral().sequential();
     let other = other.await.unwrap().path;
-    let lost = server.cut_after_commit(OpCode::Create2);
+    let lost = server.cut_after_commit(OpCode::Multi);
     let (guard, between) = tokio::join!(lock.acquire().into_future(), async {
         server.refuse_connections(true).await;
         lost.happened().await.unwrap();
@@ -272,6 +273,7 @@ async fn a_token_exceeds_that_which_another_library_took_from_its_own_znode() {
 #[tokio::test]
 async fn a_release_is_recorded_although_the_grant_was_not() {
     let (server, client) = start().await;
+    let _create = server.pass_next(OpCode::Multi);
     let lost = server.refuse_next(OpCode::Multi);
     let guard = Mutex::new(&client, "/lock").acquire().await.unwrap();
     let token = guard.token();

@@ -64,8 +64,17 @@ async fn back_off(begun: Instant) {
     }
 }
 
-/// The names of a znode's children, as the ensemble has them.
+/// The names of a znode's children, as the ensemble has them, with one name for each contender.
 pub(crate) async fn names(client: &Client, path: &str) -> Vec<String> {
     client.sync(path).await.unwrap();
-    client.children(path).await.unwrap().0
+    without_companions(&client.children(path).await.unwrap().0)
+}
+
+/// Leaves out the companions of contenders. A companion whose contender has gone stays, so that a test sees the leak.
+pub(crate) fn without_companions(names: &[String]) -> Vec<String> {
+    let is_paired = |name: &String| {
+        let mark = name.split_once("kazoo-__").map(|(mark, _)| mark);
+        mark.is_some_and(|mark| names.iter().any(|it| it != name && it.starts_with(mark)))
+    };
+    names.iter().filter(|it| !is_paired(it)).cloned().collect()
 }

@@ -336,13 +336,12 @@ pub(super) fn standings(queue: &[&Contender], record: Option<&Record>) -> Vec<St
     let permits = queue.iter().filter(|it| it.style.access == Access::Permit);
     let pending = pending_permits(&permits.copied().collect::<Vec<_>>(), queue, record);
     let mut pending_sessions: Vec<i64> = pending.iter().map(|it| it.session).collect();
-    // One bit for each family in which an earlier contender is exclusive, or is a reader.
+    // One bit for each family that sees an earlier exclusive contender, or an earlier reader.
     let (mut writers, mut readers) = (0u8, 0u8);
     let standing = |contender: &&Contender| {
         let style = contender.style;
-        let family = 1 << style.family as u8;
         let seen = match style.library {
-            Library::Curator | Library::Kazoo => family,
+            Library::Curator | Library::Kazoo => style.family.bit(),
             Library::Quorate | Library::Other => u8::MAX,
         };
         let holds = match style.access {
@@ -358,12 +357,12 @@ pub(super) fn standings(queue: &[&Contender], record: Option<&Record>) -> Vec<St
                 contender.position(pivot) < first.position(pivot)
             }),
             Access::Shared => {
-                readers |= family;
+                readers |= style.seen_by();
                 writers & seen == 0
             }
             Access::Exclusive => {
                 let is_first = (writers | readers) & seen == 0;
-                writers |= family;
+                writers |= style.seen_by();
                 match record.filter(|_| contender.uses_recipes(record)) {
                     Some(record) if record.names(contender) => true,
                     // If the last change was a deletion, it has probably waited for that child.

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Appended to the path of a kazoo `Semaphore`, it gives the directory in which clients queue for a permit.
 pub const KAZOO_GATE_SUFFIX: &str = "-__lock__";
 
+/// What follows the mark in the name of a companion, which makes kazoo wait for a contender of Quorate's recipes.
+const COMPANIONS: [&str; 2] = ["kazoo-__lock__", "kazoo-__rlock__"];
+
 /// The length of a sequence number, including the sign of most negative ones.
 const DIGITS: usize = 10;
 
@@ -70,6 +73,12 @@ pub(crate) enum Family {
     Other,
 }
 
+impl Family {
+    pub(super) fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
 /// The library that created a contender, as far as its name shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Library {
@@ -87,6 +96,8 @@ pub(crate) struct Style {
     pub(crate) kind: Kind,
     pub(crate) family: Family,
     pub(crate) library: Library,
+    /// It has a companion, so kazoo waits for it too.
+    pub(crate) has_companion: bool,
 }
 
 impl Style {
@@ -97,7 +108,21 @@ impl Style {
             kind,
             family: Family::Other,
             library: Library::Other,
+            has_companion: false,
         }
+    }
+
+    /// Returns one bit for each family whose clients wait for this contender.
+    pub(super) fn seen_by(self) -> u8 {
+        // An election's name in the family of mutexes has a latch key.
+        let has_key = (self.kind, self.family) == (Kind::Election, Family::Mutex);
+        self.family.bit()
+            | if has_key { Family::Latch.bit() } else { 0 }
+            | if self.has_companion {
+                Family::Kazoo.bit()
+            } else {
+                0
+            }
     }
 }
 
@@ -133,7 +158,8 @@ const PATTERNS: [(&str, Access, Kind, Family); 7] = {
 
 /// Returns the lock, semaphore or election in which an ephemeral znode at `path` takes part.
 ///
-/// `exists` reports whether another znode exists: a semaphore is recognized by its second directory.
+/// `exists` reports whether another znode exists: a semaphore is recognized by its second directory. A
+/// [companion](is_companion) takes no part of its own.
 pub fn lock_of(path: &str, exists: impl Fn(&str) -> bool) -> Option<&str> {
     classify(path, exists).map(|name| name.lock)
 }
@@ -143,6 +169,20 @@ pub(super) fn classify(path: &str, exists: impl Fn(&str) -> bool) -> Option<Name
     let Some((prefix, number, mut style)) = sequential(name) else {
         return unnumbered(path, directory, name, exists);
     };
+    if is_companion(path) {
+        return None;
+    }
+    if style.library == Library::Quorate
+        && matches!(style.family, Family::Mutex | Family::ReadWrite)
+    {
+        let (mark, _) = prefix.split_once('-')?;
+        let head = &path[..path.len() - name.len() + mark.len()];
+        let pattern = COMPANIONS[usize::from(style.access == Access::Shared)];
+        let digits: i64 = name[prefix.len()..].parse().ok()?;
+        // A candidate that takes over from a leader gives the leader's number to both of its znodes.
+        let mut numbers = [digits + 1, digits].into_iter();
+        style.has_companion = numbers.any(|it| exists(&format!("{head}-{pattern}{it:010}")));
+    }
     let (parent, folder) = parent_and_name(directory)?;
     let semaphore = match style.access {
         Access::Permit if folder == "leases" => Some(parent),
@@ -162,6 +202,20 @@ pub(super) fn classify(path: &str, exists: impl Fn(&str) -> bool) -> Option<Name
         number: Some(number),
         identity: solr_node(prefix),
     })
+}
+
+/// Returns true if `path` is the second znode of a contender, which exists only so that kazoo waits for that contender.
+pub fn is_companion(path: &str) -> bool {
+    companion(path).is_some()
+}
+
+/// If `path` is a companion, returns the beginning that it shares with its contender's path, and its number.
+pub(super) fn companion(path: &str) -> Option<(&str, u32)> {
+    let (_, name) = parent_and_name(path)?;
+    let (prefix, number, style) = sequential(name)?;
+    let (_, pattern) = prefix.split_once('-')?;
+    let shared = &path[..path.len() - name.len() + prefix.len() - pattern.len()];
+    (style.library == Library::Quorate && COMPANIONS.contains(&pattern)).then_some((shared, number))
 }
 
 fn unnumbered<'a>(
@@ -242,11 +296,14 @@ fn style_of(prefix: &str) -> Option<Style> {
         Library::Other if family == Family::Kazoo => Library::Kazoo,
         library => library,
     };
+    let has_key =
+        family == Family::Mutex && library == Library::Quorate && prefix.contains("-latch-");
     Some(Style {
         access,
-        kind,
+        kind: if has_key { Kind::Election } else { kind },
         family,
         library,
+        has_companion: false,
     })
 }
 

@@ -155,6 +155,8 @@ pub(super) enum Fact {
     },
     /// The znode or key at this path is not a contender any more, if it was one.
     Gone(Arc<str>),
+    /// The companion at this path was deleted.
+    CompanionGone(Arc<str>),
     Record(Arc<str>, Box<Record>),
     /// The ACL at this path no longer lets everyone read. The znode has existed during these zxids.
     Restricted(Arc<str>, Readers, RangeInclusive<i64>),
@@ -194,6 +196,9 @@ impl Step {
             let name = names::classify(path, |other| state.stat(other).is_some());
             match (kind, name) {
                 (ChangeKind::Deleted, Some(_)) => facts.push(Fact::Gone(Arc::clone(path))),
+                (ChangeKind::Deleted, None) if names::is_companion(path) => {
+                    facts.push(Fact::CompanionGone(Arc::clone(path)));
+                }
                 // A semaphore's second directory may have been deleted first.
                 (ChangeKind::Deleted, None) if names::classify(path, |_| true).is_some() => {
                     facts.push(Fact::Gone(Arc::clone(path)));

@@ -9,6 +9,7 @@
 pub(super) mod contention;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
@@ -20,7 +21,7 @@ use self::contention::Directories;
 use super::history::{Cause, History, Tenure, merged};
 use super::keys::ETCD_PREFIX;
 use super::layout::{self, Contender, Lock, REQUESTS, Record, Standing};
-use super::names::{Access, Family, Kind};
+use super::names::{self, Access, Family, Kind};
 use super::observe::{Actor, Fact, Step, shortened};
 use super::query::{HistoryQuery, Readers};
 use crate::system::pause::Pause;
@@ -335,6 +336,7 @@ impl Tracker {
                     present.push(self.arrive(&lock, contender, readers, &step));
                 }
                 Fact::Gone(path) => drop(gone.insert(path)),
+                Fact::CompanionGone(path) => touched.extend(self.lose_companion(&path)),
                 Fact::Restricted(path, readers, life) => {
                     self.changes[1] += u64::from(self.history.restrict(&path, &readers, &life));
                     self.restrict(&path, readers);
@@ -377,6 +379,20 @@ impl Tracker {
     fn find(&mut self, path: &str) -> Option<&mut Tracked> {
         let (lock, position) = self.by_path.get(path)?;
         Some(self.locks.get_mut(lock)?.contenders.get_mut(position)?)
+    }
+
+    /// Notes that kazoo no longer sees the contender whose companion was at `path`, and returns its lock.
+    fn lose_companion(&mut self, path: &str) -> Option<Arc<str>> {
+        let (shared, number) = names::companion(path)?;
+        let from = (Bound::Included(shared), Bound::Unbounded);
+        let (contender, (lock, position)) = self.by_path.range::<str, _>(from).next()?;
+        let tracked = self.locks.get_mut(lock)?.contenders.get_mut(position)?;
+        // After a transfer, the contender with this mark has other znodes.
+        let distance = number.wrapping_sub(tracked.contender.number?);
+        (contender.starts_with(shared) && distance <= 1).then(|| {
+            tracked.contender.style.has_companion = false;
+            Arc::clone(lock)
+        })
     }
 
     /// Hides the tenures of the contender at `path`, or of all contenders of the lock there, from all but `readers`.

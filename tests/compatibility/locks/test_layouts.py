@@ -10,6 +10,7 @@ requires Maven, and --screenshot requires Chromium and `pip install playwright`.
 import contextlib
 import json
 import shutil
+import signal
 import subprocess
 import sys
 import threading
@@ -269,11 +270,33 @@ def kazoo_semaphore_includes_the_waiter_in_its_sibling_znode(scene: Scene) -> No
     scene.expect(path, "semaphore", ["crawler-1", "crawler-2"], ["crawler-3"], named=False)
 
 
+def plain_contenders_wait_behind_a_default_name(scene: Scene) -> None:
+    for verb, kind, library, recipe in [
+        ("lock", "lock", scene.kazoo, "lock"),
+        ("elect", "election", scene.kazoo, "election"),
+        ("elect", "election", scene.curator, "latch"),
+    ]:
+        path, ours, theirs = f"/default/{recipe}", f"new-{recipe}", f"old-{recipe}"
+        options = [f"--id={ours}", f"--session-timeout={SESSION_MS}ms", "--server", scene.server]
+        holder = scene.spawn(ours, [QUORATE, verb, path, *options])
+        until(lambda path=path: scene.owners(path) and b"-lock-" in scene.observer.get(path)[0], f"the grant to {ours}")
+        (scene.sessions[ours],) = scene.owners(path)
+        scene.queue(library, theirs, recipe, path)
+        scene.expect(path, kind, [ours], [theirs])
+        # A paused holder cannot delete its companion itself.
+        holder.send_signal(signal.SIGSTOP)
+        scene.quorate("revoke", path, "--force", "--yes")
+        equal(set(scene.owners(path)), {scene.sessions[theirs]}, "owners after a forced revocation")
+        library.wait(theirs, "holds")
+        holder.kill()
+        holder.wait(WAIT_SECONDS)
+
+
 def kazoo_and_quorate_both_hold_a_lock_with_different_naming(scene: Scene) -> None:
     path = "/mixed/backup"
-    # Quorate waits for kazoo's znodes, but kazoo ignores Quorate's, so Quorate has to be first.
+    # Quorate waits for kazoo's znodes, but kazoo ignores Curator's names, so Quorate has to be first.
     command = [QUORATE, "lock", path, "--id=cron-1", f"--session-timeout={SESSION_MS}ms", "--server", scene.server]
-    holder = scene.spawn("lock", command)
+    holder = scene.spawn("lock", [*command, "--naming=curator"])
     until(lambda: scene.owners(path) and scene.observer.get(path)[0], "the grant to cron-1")
     (scene.sessions["cron-1"],) = scene.owners(path)
     scene.hold(scene.kazoo, "cron-2", "lock", path)
@@ -427,6 +450,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         curator_revocable_mutex_is_released_on_request,
         kazoo_election_refuses_requests,
         kazoo_semaphore_includes_the_waiter_in_its_sibling_znode,
+        plain_contenders_wait_behind_a_default_name,
         kazoo_and_quorate_both_hold_a_lock_with_different_naming,
         a_ticket_from_kazoo_closes_the_session,
         a_ticket_from_java_closes_the_session,

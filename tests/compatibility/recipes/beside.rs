@@ -187,7 +187,7 @@ async fn strangers_in_the_line(scene: Scene) {
         tokio::join!(lead, hold(lock, "lock"), hold(permit, "permits"));
     });
     // Each has its place, and then looked at those before it.
-    for (path, others) in [("/lock", 3), ("/election", 2), ("/permits/leases", 2)] {
+    for (path, others) in [("/lock", 4), ("/election", 3), ("/permits/leases", 2)] {
         has_children(others, &other, path).await;
     }
     client.sync("/").await.unwrap();

@@ -310,7 +310,12 @@ fn another_recipes_directory_and_foreign_data_are_refused_and_left_alone() {
 #[test]
 fn all_ways_to_name_a_contender_exclude_each_other_among_us() {
     against_both(|scene| async move {
-        let namings = [Naming::Curator, Naming::Kazoo, Naming::JavaRecipe];
+        let namings = [
+            Naming::Curator,
+            Naming::Kazoo,
+            Naming::JavaRecipe,
+            Naming::Universal,
+        ];
         for holder in namings {
             let client = scene.client().await;
             let held = Mutex::new(&client, "/locks/n").naming(holder);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::SessionId;
-use quorate_recipes::{Election, revoke_holder};
+use quorate_recipes::{Election, delete_holder, revoke_holder};
 use quorate_server::locks::{Contender, Kind, Lock, Revocation};
 use tokio::time::timeout;
 
@@ -128,10 +128,7 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
         cli.confirm(&format!(
             "Forcibly revoke {path} from {who}? Its process may keep running alongside the next holder."
         ))?;
-        match client.delete(&holder.path).await {
-            Err(error) if !error.is(Reason::NoNode) => return Err(error.into()),
-            _ => {}
-        }
+        delete_holder(client, &holder.path).await?;
         cli.output
             .done(&holder.identity, &format!("{who} has lost {path}"))?;
         return Ok(());

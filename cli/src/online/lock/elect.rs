@@ -50,16 +50,18 @@ pub(crate) struct Elect {
     /// Do not campaign: print the current leader, then every change
     #[arg(long, conflicts_with_all = ["COMMAND", "value", "rank", "check", "ticket_file"])]
     observe: bool,
-    /// Znode naming scheme, to share the election with Curator's LeaderLatch or LeaderSelector, or kazoo's Election
-    #[arg(long, value_name = "LIBRARY", value_parser = ["latch", "selector", "kazoo"], default_value = "latch")]
-    naming: String,
+    /// Use only the znode names of Curator's LeaderLatch or LeaderSelector, or of kazoo's Election [default: names that all
+    /// three wait for; with --rank, latch]
+    #[arg(long, value_name = "LIBRARY", value_parser = ["latch", "selector", "kazoo"])]
+    naming: Option<String>,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Elect) -> Result<Exit, Failure> {
-    let compat = match given.naming.as_str() {
-        "selector" => Compat::Selector,
-        "kazoo" => Compat::Kazoo,
-        _ => Compat::Latch,
+    let compat = match given.naming.as_deref() {
+        None => Compat::default(),
+        Some("selector") => Compat::Selector,
+        Some("kazoo") => Compat::Kazoo,
+        Some(_) => Compat::Latch,
     };
     if given.observe {
         let election = Election::new(cli.client().await?, &given.path).compat(compat);

@@ -34,9 +34,9 @@ pub(crate) struct Hold {
     /// Allow N concurrent holders; every holder must pass the same N, until 'quorate set-limit' overrides it
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["naming", "lock_delay"])]
     limit: Option<u32>,
-    /// Znode naming scheme, to share the lock with Curator and go-zookeeper, kazoo, or ZooKeeper's Java WriteLock
-    #[arg(long, value_name = "LIBRARY", value_parser = ["curator", "kazoo", "java"], default_value = "curator")]
-    naming: String,
+    /// Use only this library's znode names [default: names that Curator, kazoo and go-zookeeper all wait for]
+    #[arg(long, value_name = "LIBRARY", value_parser = ["curator", "kazoo", "java"])]
+    naming: Option<String>,
     /// Create PATH as a container, which is deleted when the lock is idle; not for a lock that kazoo shares
     #[arg(long, conflicts_with_all = ["limit", "every", "lock_delay"])]
     delete_when_idle: bool,
@@ -56,10 +56,11 @@ pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
         .every
         .map(|length| period::current(length, given.offset))
         .transpose()?;
-    let naming = match given.naming.as_str() {
-        "kazoo" => Naming::Kazoo,
-        "java" => Naming::JavaRecipe,
-        _ => Naming::Curator,
+    let naming = match given.naming.as_deref() {
+        None => Naming::default(),
+        Some("kazoo") => Naming::Kazoo,
+        Some("java") => Naming::JavaRecipe,
+        Some(_) => Naming::Curator,
     };
     cli.ending.takes_its_time();
     let cli = cli.clone();

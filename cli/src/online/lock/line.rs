@@ -1,7 +1,11 @@
 //! Reads a lock, semaphore or election of any library through a client, for [`quorate_server::locks`] to interpret.
 
+use std::collections::BTreeSet;
+
 use quorate_client::{SessionId, Stat};
-use quorate_server::locks::{Contender, KAZOO_GATE_SUFFIX, Kind, Lock, Record, lock_of};
+use quorate_server::locks::{
+    Contender, KAZOO_GATE_SUFFIX, Kind, Lock, Record, is_companion, lock_of,
+};
 
 use crate::online::below;
 use crate::online::verb::*;
@@ -98,11 +102,15 @@ async fn contenders(
 ) -> Result<Vec<Contender>, Failure> {
     let (leases, kazoo_gate) = (below(path, "leases"), format!("{path}{KAZOO_GATE_SUFFIX}"));
     let has_leases = names.iter().any(|name| name == "leases");
-    let exists = |other: &str| other == kazoo_gate || has_leases && other == leases;
+    let children = names.iter().map(|name| below(path, name));
+    let (companions, children): (BTreeSet<String>, _) = children.partition(|it| is_companion(it));
+    let exists = |other: &str| {
+        other == kazoo_gate || has_leases && other == leases || companions.contains(other)
+    };
     let is_named = |child: &str| lock_of(child, exists) == Some(path);
     // The recipes also wait for a numbered ephemeral znode of an unknown library.
     let is_numbered = |child: &str| child.ends_with(|last: char| last.is_ascii_digit());
-    let mut paths: Vec<String> = names.iter().map(|name| below(path, name)).collect();
+    let mut paths: Vec<String> = children.into_iter().collect();
     paths.retain(|child| is_named(child) || is_numbered(child));
     let directories = match has_leases {
         true => vec![leases.clone(), below(path, "locks")],

@@ -45,7 +45,6 @@ const PREFER_ATTEMPTS_MAX: u32 = 8;
 pub enum Compat {
     /// Only candidates that use this crate. They still exclude Curator `LeaderLatch` candidates and
     /// are excluded by them, but observers do not see such a candidate as the leader.
-    #[default]
     Native,
     /// Also candidates that use Curator's `LeaderLatch`.
     Latch,
@@ -53,6 +52,10 @@ pub enum Compat {
     Selector,
     /// Also candidates that use kazoo's `Election`.
     Kazoo,
+    /// Also candidates that use `LeaderLatch`, `LeaderSelector`, kazoo's `Election` or go-zookeeper's lock. With a
+    /// [rank](Election::rank), this is the same as [`Compat::Latch`].
+    #[default]
+    Universal,
 }
 
 /// Leader election: one of the candidates at a path leads for a term. Cheap to clone.
@@ -114,7 +117,7 @@ impl Election {
         Self {
             options: Options::new(client, path, Kind::Election),
             role: Role::Lead,
-            is_mixed: false,
+            is_mixed: true,
             value: None,
             hold_off: Duration::ZERO,
             prefer_after: Duration::from_secs(5),
@@ -127,11 +130,12 @@ impl Election {
 options!(Election);
 
 impl Election {
-    /// Sets which other libraries' candidates take part in the election.
+    /// Restricts which other libraries' candidates take part in the election. Default: [`Compat::Universal`].
     #[must_use]
     pub fn compat(mut self, compat: Compat) -> Self {
         self.is_mixed = compat != Compat::Native;
         (self.options.naming, self.role) = match compat {
+            Compat::Universal => (Naming::Universal, Role::Lead),
             Compat::Native | Compat::Latch => (Naming::Curator, Role::Lead),
             Compat::Selector => (Naming::Curator, Role::Exclusive),
             Compat::Kazoo => (Naming::Kazoo, Role::Exclusive),
@@ -334,7 +338,7 @@ impl Election {
     /// Reads the current leader. Returns `None` if there is none, including while the next
     /// candidate has not taken over yet.
     ///
-    /// Leaders that use other libraries are visible only if enabled with [`Election::compat`].
+    /// Leaders that use other libraries are visible too, except with [`Compat::Native`].
     ///
     /// # Errors
     ///

@@ -13,8 +13,10 @@ use tokio_util::sync::DropGuard;
 use crate::Error;
 use crate::lock::contenders::Contenders;
 use crate::lock::lease::FencingToken;
+use crate::lock::naming::{Parsed, Role};
 use crate::lock::record::Record;
 use crate::lock::revocation;
+use crate::lock::view::Holder;
 use crate::shared::directory::refuse_strangers;
 
 /// Events that wait for a reader. Beyond that, nothing is read from the server until the reader has
@@ -266,7 +268,11 @@ fn recorded(record: Record, token: FencingToken) -> Leader {
 /// The first in line, if it is of another library. Leaders of ours are on record.
 async fn unrecorded(line: &Contenders, record: &Record) -> Result<Option<Leader>, Error> {
     let holder = line.holder().await?;
-    let holder = holder.filter(|holder| !revocation::is_ours(&holder.node));
+    // go-zookeeper marks its names as this crate does, but stores no identity.
+    let is_go = |it: &Holder| {
+        it.identity.is_empty() && Parsed::of(&it.node).is_some_and(|it| it.role == Role::Exclusive)
+    };
+    let holder = holder.filter(|holder| !revocation::is_ours(&holder.node) || is_go(holder));
     Ok(holder.map(|holder| Leader {
         identity: holder.identity,
         value: None,

@@ -3,7 +3,7 @@
 //! The leader asks the candidate, by the data of the candidate's own znode, to stand behind it. The
 //! candidate creates a znode with the leader's own number, which no other library takes for
 //! anything but the first in line, and deletes its old one, in one step. From then on it waits for
-//! the leader's znode to go, and all others wait for the candidate.
+//! the leader's znode to go, and all others wait for the candidate. Its companion moves with it.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use tokio::task::JoinHandle;
 
 use crate::Error;
 use crate::lock::cause::Cause;
-use crate::lock::contenders::{Contenders, Place, in_order};
+use crate::lock::contenders::{Contenders, Place};
 use crate::lock::lease::{Lease, StopReason};
-use crate::lock::naming::{Parsed, Role};
+use crate::lock::naming::{Parsed, split_mark};
 use crate::lock::record::Record;
-use crate::lock::revocation;
 use crate::lock::view::Contender;
+use crate::lock::{companion, latch_key, revocation};
 
 /// A leader's request to a candidate.
 pub(crate) struct TakeOverRequest {
@@ -50,13 +50,7 @@ impl Contenders {
     ///
     /// A latch ignores that event and sets no new watch. It would miss the deletion, and block the election for ever.
     pub(crate) async fn has_latch_behind(&self, name: &str) -> Result<bool, Error> {
-        let candidates = in_order(self.read().await?);
-        let next = candidates.iter().skip_while(|it| it.name != name).nth(1);
-        Ok(
-            next.is_some_and(|it| {
-                it.parsed.role == Role::Lead && revocation::is_curators(&it.name)
-            }),
-        )
+        Ok(latch_key::is_watched_by_latch(name, &self.read().await?))
     }
 
     /// Resolves when a leader asks this candidate to stand behind it.
@@ -104,7 +98,12 @@ impl Contenders {
             return Ok(());
         };
         // The same mark, with the leader's number: no two candidates can have the same name.
-        let name = own.renumbered(place.name(), leaders.number);
+        let mut name = own.renumbered(place.name(), leaders.number);
+        let mut companion = None;
+        if place.companion.is_some() {
+            name = latch_key::before_latches(&name, leaders.number, &self.read().await?);
+            companion = companion::moved(&name, leaders.number).map(|name| self.child(&name));
+        }
         let path = self.child(&name);
         let identity = place.identity.clone();
         if name == place.name() {
@@ -113,8 +112,8 @@ impl Contenders {
             place.moved_to(path, leader.to_owned());
             return Ok(());
         }
-        place.may_move_to(&path);
-        let transaction = self
+        place.may_move_to(&path, companion.as_deref());
+        let mut transaction = self
             .client
             .transaction()
             .check(&self.child(leader))
@@ -123,6 +122,13 @@ impl Contenders {
             .acl(self.acl.clone())
             .delete(place.path())
             .if_version(asked.version);
+        if let Some((old, new)) = place.companion.as_ref().zip(companion) {
+            let deleted = transaction.delete(old);
+            transaction = deleted
+                .create(&new, &identity)
+                .ephemeral()
+                .acl(self.acl.clone());
+        }
         match transaction.await {
             Ok(_) => {}
             // There is another request now, or none.
@@ -313,12 +319,11 @@ pub(super) async fn ask(
         }
     }
     // It may have gone for good, or stand behind us now.
-    let (Some(place), Some(theirs)) = (Parsed::of(own), Parsed::of(&successor.node)) else {
+    let (Some(place), Some((mark, _))) = (Parsed::of(own), split_mark(&successor.node)) else {
         return Ok(false);
     };
-    let behind = theirs.renumbered(&successor.node, place.number);
-    let candidates = line.read().await?;
-    Ok(candidates.iter().any(|other| other.name == behind))
+    let mut candidates = line.read().await?.into_iter();
+    Ok(candidates.any(|it| it.number() == place.number && it.name.starts_with(mark)))
 }
 
 /// Resolves when there is no such znode.

@@ -131,6 +131,7 @@ impl Guard {
             client: client.clone(),
             path: options.line.path.clone(),
             node: place.path().to_owned(),
+            companion: place.companion.clone(),
             identity: place.identity.clone(),
             session: place.session,
             token: grant.token,

@@ -1,6 +1,6 @@
 //! Monitors the lease clock, the session and the holder's znode, and stops or ends the lease accordingly.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 
 use quorate_client::operation::{Get, Watched};
 use quorate_client::watch::Watcher;
@@ -47,6 +47,7 @@ impl Watch {
         }
         // Never awaited alone: a server that does not answer must not delay the signal to stop.
         let mut look: Option<Pin<Box<dyn Future<Output = Look> + Send + '_>>> = None;
+        let mut companion_is_deleted = pin!(self.companion_is_deleted());
         loop {
             if lease.is_over() {
                 return;
@@ -83,6 +84,10 @@ impl Watch {
                 () = lease.shutdown() => {}
                 () = lease.client().closing() => {
                     lease.end_it(StopReason::SessionOver);
+                    return;
+                }
+                () = &mut companion_is_deleted => {
+                    lease.end_it(StopReason::NodeDeleted);
                     return;
                 }
                 state = states.next() => match state {
@@ -126,6 +131,30 @@ impl Watch {
                         }
                         Look::Nothing => {}
                     }
+                }
+            }
+        }
+    }
+
+    /// Resolves when the holder's companion is gone, after which kazoo no longer waits for the holder.
+    async fn companion_is_deleted(&self) {
+        let (lease, client) = (&self.lease, self.lease.client());
+        let Some(companion) = lease.companion() else {
+            return std::future::pending().await;
+        };
+        loop {
+            // A short hold needs no watch, because its release finds a deletion too.
+            tokio::time::sleep(lease.schedule().session_timeout / 24).await;
+            while let Ok((found, changed)) = client.exists(companion).fail_fast().watch().await
+                && client.session() == Some(lease.session())
+            {
+                if found.is_none() {
+                    return;
+                }
+                match changed.await {
+                    Ok(event) if event.kind == EventType::NodeDeleted => return,
+                    Ok(_) => {}
+                    Err(_) => break,
                 }
             }
         }

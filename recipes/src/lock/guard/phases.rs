@@ -144,6 +144,10 @@ impl Watch {
         // record stays as of a holder that was lost, for the lock delay.
         if *ended != StopReason::SessionOver {
             lease.tracker().settle();
+            // Only one of the two znodes may have been deleted.
+            if *ended == StopReason::NodeDeleted && lease.companion().is_some() {
+                self.line.delete_each(lease).await.ok();
+            }
             return;
         }
         hand_over::protect_cancelled_work(lease).await;
@@ -152,8 +156,7 @@ impl Watch {
         } else if lease.cause() == Some(Cause::Unconfirmed) {
             hand_over::record_blameless(&self.options, lease, Cause::Unconfirmed).await;
         }
-        let (node, session) = (lease.node(), lease.session());
-        let deleted = self.line.release_shared(node, session).await;
+        let deleted = self.line.release_shared(lease).await;
         // The client refuses requests once it has queued the end of its session, which then deletes the znode.
         if is_closed
             && !matches!(
@@ -204,17 +207,17 @@ impl Watch {
 
     /// A record that names the holder is updated as well.
     async fn release(&self, next: Option<Next>, reason: &StopReason) -> Result<(), Error> {
-        let (node, session) = (self.lease.node(), self.lease.session());
         let reason = &self.lease.stop_reason().unwrap_or_else(|| reason.clone());
         // A grant to the next holder would replace the reason in the record.
         let next = next.filter(|_| *reason == StopReason::Released);
         match self.record.clone() {
             Some(record) => {
-                let held = (node, session);
                 let cause = self.lease.cause().unwrap_or(Cause::Released);
-                self.line.release(held, record, next, (cause, reason)).await
+                self.line
+                    .release(&self.lease, record, next, (cause, reason))
+                    .await
             }
-            None => self.line.release_shared(node, session).await,
+            None => self.line.release_shared(&self.lease).await,
         }
     }
 }

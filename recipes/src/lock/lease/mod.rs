@@ -53,6 +53,8 @@ struct Inner {
     path: String,
     /// The path of the holder's znode.
     node: String,
+    /// The path of its companion.
+    companion: Option<String>,
     identity: String,
     session: SessionId,
     token: FencingToken,
@@ -137,6 +139,7 @@ pub(crate) struct Granted {
     pub(crate) client: Client,
     pub(crate) path: String,
     pub(crate) node: String,
+    pub(crate) companion: Option<String>,
     pub(crate) identity: String,
     pub(crate) session: SessionId,
     pub(crate) token: FencingToken,
@@ -169,6 +172,7 @@ impl Lease {
                 client: granted.client,
                 path: granted.path,
                 node: granted.node,
+                companion: granted.companion,
                 identity: granted.identity,
                 session: granted.session,
                 token: granted.token,
@@ -193,6 +197,10 @@ impl Lease {
 
     pub(crate) fn downgrade(&self) -> WeakLease {
         WeakLease(Arc::downgrade(&self.inner))
+    }
+
+    pub(crate) fn companion(&self) -> Option<&str> {
+        self.inner.companion.as_deref()
     }
 
     pub(crate) fn overrun(&self) -> Overrun {

@@ -140,6 +140,36 @@ fn causes(history: &[Tenure]) -> Vec<(&str, Option<Cause>)> {
 }
 
 #[test]
+fn a_pair_is_one_contender_that_kazoo_waits_for_while_it_has_its_companion() {
+    let mut scene = Scene::default();
+    let (ours, kazoo) = (scene.open(), scene.open());
+    scene.create(ours, "/e", "", 0);
+    let mark = "/e/_c_00112233445566778899aabbccddeeff-";
+    let create = |name| {
+        MultiOp::Create(Create {
+            path: format!("{mark}{name}"),
+            data: Some("ours".into()),
+            acl: vec![AclEntry::open()],
+            flags: 3,
+        })
+    };
+    scene.write(
+        ours,
+        Write::Multi(vec![create("lock-"), create("kazoo-__lock__")]),
+    );
+    scene.create(kazoo, "/e/a__lock__", "kazoo", 3);
+    for locks in [&scene.locks, &index_of(&scene.state, 10)] {
+        let lock = locks.get("/e").unwrap();
+        assert_eq!((lock.holders.len(), lock.waiting.len()), (1, 1));
+        assert_eq!(locks.contention(0).0["/e"].contenders, 2);
+        assert!(locks.conflicts(1).is_empty());
+    }
+    assert_eq!(causes(&scene.history()), [("ours", None)]);
+    scene.delete(kazoo, format!("{mark}kazoo-__lock__0000000001"));
+    assert_eq!(scene.locks.conflicts(1).len(), 1);
+}
+
+#[test]
 fn each_tenure_has_its_holder_its_times_and_the_cause_of_its_end() {
     let mut scene = Scene::default();
     let [a, b, c, d, e, f, waiter, _] =

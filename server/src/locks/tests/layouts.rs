@@ -68,6 +68,34 @@ fn a_contender_holds_unless_its_own_library_sees_an_earlier_one() {
 }
 
 #[test]
+fn a_default_name_makes_every_plain_contender_wait() {
+    let (kazoo, latch) = ([KAZOO, "__lock__"], [CURATOR, "latch-"]);
+    for (ours, companion, theirs, has_conflict) in [
+        ("lock-", "__lock__0000000002", kazoo, false),
+        ("lock-", "none", kazoo, true),
+        ("__READ__", "__rlock__0000000002", kazoo, false),
+        ("latch-0000000000-lock-", "__lock__0000000001", kazoo, false),
+        ("latch-0000000000-lock-", "__lock__0000000002", latch, false),
+        ("lock-", "__lock__0000000002", latch, true),
+    ] {
+        let companion = format!("/a/{OURS}kazoo-{companion}");
+        assert_eq!(lock_of(&companion, |_| true), None);
+        let paths = [
+            format!("/a/{OURS}{ours}0000000001"),
+            format!("/a/{}0000000003", theirs.concat()),
+        ];
+        let contenders = paths.iter().map(|path| {
+            let read = (&b"id"[..], &Stat::default());
+            Contender::of_znode(path, read, |it| it == companion)
+                .unwrap()
+                .1
+        });
+        let lock = Lock::new("/a", None, contenders.collect());
+        assert_eq!(lock.has_conflict(), has_conflict, "{paths:?}");
+    }
+}
+
+#[test]
 fn our_contender_holds_only_once_the_record_names_it() {
     let names = [[OURS, "rank-1.2-latch-"], [OURS, "latch-"]];
     let vacant = queue(r#"{"recipe":"election","node":"gone"}"#, &names);

@@ -170,7 +170,14 @@ impl Queue {
     /// znode with its own prefix and the leader's number, and then deletes its old znode.
     fn inherit_queue_time(&mut self, position: &Position) {
         fn prefix(position: &Position) -> Option<&str> {
-            split_number(&position.1).map(|(prefix, _)| prefix)
+            let (prefix, _) = split_number(&position.1)?;
+            // Its latch key may change.
+            let keyed = prefix.strip_suffix("-lock-").and_then(split_number);
+            Some(
+                keyed
+                    .filter(|it| it.0.ends_with("-latch-"))
+                    .map_or(prefix, |it| it.0),
+            )
         }
         let mut contenders = self.contenders.range_mut::<Position, _>(position..);
         if let Some((_, moved)) = contenders.next()

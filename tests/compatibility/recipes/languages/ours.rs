@@ -13,7 +13,8 @@ pub(super) fn recipe(client: &Client, recipe: &str, path: &str, name: &str) -> E
     let naming = match argument {
         "kazoo" => Naming::Kazoo,
         "java" => Naming::JavaRecipe,
-        _ => Naming::Curator,
+        "curator" => Naming::Curator,
+        _ => Naming::default(),
     };
     let shared = ReadWriteLock::new(client, path).naming(naming);
     match kind {
@@ -32,7 +33,8 @@ pub(super) fn recipe(client: &Client, recipe: &str, path: &str, name: &str) -> E
                 "latch" => Compat::Latch,
                 "selector" => Compat::Selector,
                 "kazoo" => Compat::Kazoo,
-                _ => Compat::Native,
+                "native" => Compat::Native,
+                _ => Compat::default(),
             };
             let election = Election::new(client, path).compat(compat).identity(name);
             Box::new(move || {

@@ -3,7 +3,7 @@
 
 use super::{Contender, Stage, on_stage};
 
-const RECIPES: [&str; 10] = [
+const RECIPES: [&str; 11] = [
     "curator-mutex",
     "go-lock",
     "kazoo-lock",
@@ -14,22 +14,24 @@ const RECIPES: [&str; 10] = [
     "quorate-lock:kazoo",
     "quorate-lock:java",
     "c-lock",
+    "quorate-lock:default",
 ];
 
 /// What becomes of the second, in the order of [`RECIPES`], while the one of the row is inside: it
 /// `w`aits, it comes in so that `b`oth are inside, or it `f`ails. `-` is not tried: the C recipe looks for
 /// a hyphen in every name, kazoo's have none, and the whole process crashes.
-const TABLE: [&str; 10] = [
-    "wwbwwwwwww",
-    "wwbwwwwwww",
-    "bwwwbbwww-",
-    "bwwwbbwww-",
-    "wwbwwwwwww",
-    "bfbbbwwwww",
-    "wwbwwwwwww",
-    "bwwwbbwwwb",
-    "bfbbbwwwww",
-    "bfbbbwwwww",
+const TABLE: [&str; 11] = [
+    "wwbwwwwwwww",
+    "wwbwwwwwwww",
+    "bwwwbbwww-w",
+    "bwwwbbwww-w",
+    "wwbwwwwwwww",
+    "bfbbbwwwwww",
+    "wwbwwwwwwww",
+    "bwwwbbwwwbw",
+    "bfbbbwwwwww",
+    "bfbbbwwwwww",
+    "wwwwwwwwwww",
 ];
 
 /// The same of recipes that do not go together: the one inside, the one who comes.

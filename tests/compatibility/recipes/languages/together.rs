@@ -5,7 +5,57 @@ use super::{Stage, on_stage};
 use crate::recipes::has_children;
 
 /// Each excludes each of its line.
-const COMBINATIONS: [&[&str]; 17] = [
+const COMBINATIONS: [&[&str]; 28] = [
+    &[
+        "quorate-lock:default",
+        "kazoo-lock",
+        "kazoo-lock-extra",
+        "quorate-lock:kazoo",
+        "quorate-lock:default",
+    ],
+    &[
+        "quorate-lock:default",
+        "curator-mutex",
+        "kazoo-lock-curator",
+        "go-lock",
+        "quorate-lock:curator",
+    ],
+    &["quorate-lock:default", "zookeeper-lock"],
+    &["quorate-lock:default", "c-lock"],
+    &[
+        "quorate-election:default",
+        "curator-latch",
+        "curator-latch",
+        "quorate-election:native",
+        "quorate-election:default",
+    ],
+    &[
+        "quorate-election:default",
+        "curator-selector",
+        "kazoo-lock-curator",
+        "go-lock",
+        "quorate-election:default",
+    ],
+    &[
+        "quorate-election:default",
+        "kazoo-election",
+        "quorate-election:kazoo",
+        "quorate-election:default",
+    ],
+    &[
+        "quorate-write:default",
+        "kazoo-read",
+        "quorate-read:default",
+        "kazoo-write",
+    ],
+    &["kazoo-write", "quorate-read:default"],
+    &[
+        "quorate-write:default",
+        "curator-read",
+        "quorate-read:default",
+        "curator-write",
+    ],
+    &["curator-write", "quorate-read:default"],
     &[
         "quorate-lock:curator",
         "curator-mutex",
@@ -54,7 +104,9 @@ const COMBINATIONS: [&[&str]; 17] = [
     &["kazoo-write", "quorate-read:kazoo", "kazoo-read"],
 ];
 /// These are inside together.
-const READERS: [[&str; 2]; 2] = [
+const READERS: [[&str; 2]; 4] = [
+    ["quorate-read:default", "curator-read"],
+    ["quorate-read:default", "kazoo-read"],
     ["quorate-read:curator", "curator-read"],
     ["quorate-read:kazoo", "kazoo-read"],
 ];
