@@ -125,3 +125,23 @@ func TestAnInnerReleaseLeavesTheOuterWorkTimeToStop(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 }
+
+func TestAnInnerWaitLeavesTheOuterWorkTimeToStop(t *testing.T) {
+	t.Parallel()
+	link := quoratetest.Config{Servers: 1}.Start(t).Link()
+	conn, _, err := zk.Connect(link.Servers, 12*time.Second, zk.WithLogInfo(false))
+	check(t, err, nil)
+	defer conn.Close()
+	block(t, conn, "lock-")
+	var delay time.Duration
+	err = NewLock(conn, "/outer").Run(background, func(ctx context.Context, _ int64) error {
+		signalledAt := make(chan time.Time, 1)
+		go func() { awaitChildren(conn, 2); link.Freeze(); <-ctx.Done(); signalledAt <- time.Now() }()
+		err := NewLock(conn, "/lock").Run(ctx, nil)
+		delay = time.Since(<-signalledAt)
+		return err
+	})
+	if check(t, err, ErrStopped); delay > 900*time.Millisecond {
+		t.Errorf("the inner call returned %v after the stop signal", delay)
+	}
+}

@@ -36,6 +36,8 @@ func TestMain(m *testing.M) {
 		fmt.Println("started")
 		if cleanUp, err := time.ParseDuration(kind); err == nil {
 			<-ctx.Done()
+			fmt.Println("signalled")
+			_, _ = io.Copy(io.Discard, os.Stdin)
 			time.Sleep(cleanUp)
 			return nil
 		}
@@ -56,8 +58,8 @@ type holder struct {
 	stdout, stderr *bufio.Scanner
 }
 
-// startHolder returns once the work has started. If kind is a duration, the work obeys its context after that time.
-// Otherwise, it runs until its input is closed, and answers each line once its session is confirmed.
+// startHolder returns once the work has started. If kind is a duration, the work awaits its stop signal and the end of
+// its input, and then cleans up for that time. Otherwise, it answers each line of its input once its session is confirmed.
 func startHolder(t *testing.T, servers []string, kind string) holder {
 	command := exec.Command(os.Args[0], servers...)
 	command.Env = append(os.Environ(), "HOLDER="+kind)
@@ -113,17 +115,48 @@ func TestWorkThatIgnoresTheSignalEndsItsProcessUnlessItOptsOut(t *testing.T) {
 }
 
 func TestAHolderThatResumesFromAPauseHasTimeToStop(t *testing.T) {
-	conn, h := startWithHolder(t, (holderTimeout / 10).String())
-	check(t, h.Process.Signal(syscall.SIGSTOP), nil)
-	awaitChildren(conn, 0)
-	check(t, h.Process.Signal(syscall.SIGCONT), nil)
-	h.checkExit(t, hasFailed)
+	t.Parallel()
+	for name, isCleaningUp := range map[string]bool{"working": false, "cleaning up": true} {
+		t.Run(name, func(t *testing.T) {
+			conn, h := startWithHolder(t, (holderTimeout / 10).String())
+			if isCleaningUp {
+				revoke(t, conn)
+				h.stdout.Scan()
+			}
+			check(t, h.Process.Signal(syscall.SIGSTOP), nil)
+			awaitChildren(conn, 0)
+			check(t, h.input.Close(), nil)
+			check(t, h.Process.Signal(syscall.SIGCONT), nil)
+			h.checkExit(t, hasFailed)
+		})
+	}
 }
 
 func TestASlowCleanUpIsNoOverrunWhileTheLockIsHeld(t *testing.T) {
 	conn, h := startWithHolder(t, (holderTimeout / 2).String())
 	revoke(t, conn)
+	check(t, h.input.Close(), nil)
 	h.checkExit(t, hasSucceeded)
+}
+
+func TestWorkThatATestLeavesBehindDoesNotEndTheTestBinary(t *testing.T) {
+	t.Parallel()
+	lines, logger := captureLog()
+	started, mayEnd := make(chan struct{}), make(chan struct{})
+	defer close(mayEnd)
+	if t.Run("leaky", func(t *testing.T) {
+		conn, _, err := zk.Connect(quoratetest.Config{Servers: 1}.Start(t).Servers, holderTimeout, zk.WithLogInfo(false))
+		check(t, err, nil)
+		defer conn.Close()
+		go NewLock(conn, "/lock", logger).Run(background, func(context.Context, int64) error {
+			close(started)
+			<-mayEnd
+			return nil
+		})
+		<-started
+	}) {
+		eventually(func() bool { return strings.Contains(<-lines, "still running") })
+	}
 }
 
 func TestARollingRestartEndsNoHolder(t *testing.T) {

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"quorate/sdk/go/internal/endedtests"
 )
 
 const (
@@ -42,6 +44,7 @@ type tenure struct {
 	// The work has ended; the contender's znode is deleted.
 	ended, left chan struct{}
 	isOverdue   atomic.Bool
+	endedTests  int64
 
 	mutex                   sync.Mutex
 	grant                   grant
@@ -52,7 +55,7 @@ type tenure struct {
 
 func newTenure(ctx context.Context, target *target) *tenure {
 	t := &tenure{target: target, decided: make(chan error, 1), ended: make(chan struct{}), left: make(chan struct{})}
-	t.caller = ctx
+	t.caller, t.endedTests = ctx, endedtests.Count.Load()
 	t.source, _ = ctx.Value(tenureKey{}).(*tenure)
 	t.ctx, t.cancel = context.WithCancelCause(context.WithValue(ctx, tenureKey{}, t))
 	t.lost, t.markLost = context.WithCancelCause(context.Background())
@@ -183,6 +186,7 @@ func (t *tenure) supervise() {
 	// Closing the connection releases the lock, so that signal must not wait for the next check.
 	pause := t.session.await
 	var loss string
+	checkedAt := now()
 	for !t.isOverdue.Load() {
 		if pause(t.ended, min(t.session.timeout()/100, 100*time.Millisecond)) {
 			return
@@ -193,12 +197,17 @@ func (t *tenure) supervise() {
 		t.locked(func() {
 			t.check()
 			loss = t.loss
-			// After a pause, the loss is long past, but the signal is new.
-			due := max(t.lostAt+t.session.timeout()/24, t.signalledAt+t.session.timeout()/4)
-			t.isOverdue.Store(loss != "" && now() >= due && t.hasStarted && !isClosed(t.ended))
+			at, grace := now(), t.session.timeout()/4
+			// A gap between checks that exceeds the grace is a pause of the process, and does not count.
+			if gap := at - checkedAt; gap > grace {
+				t.signalledAt = min(at, t.signalledAt+gap)
+			}
+			checkedAt = at
+			due := max(t.lostAt+t.session.timeout()/24, t.signalledAt+grace)
+			t.isOverdue.Store(loss != "" && at >= due && t.hasStarted && !isClosed(t.ended))
 		})
 	}
-	if t.mustExit {
+	if t.mustExit && t.endedTests == endedtests.Count.Load() {
 		// Standard error may be a full pipe.
 		time.AfterFunc(t.session.timeout()/100, func() { os.Exit(exitCode) })
 		fmt.Fprintf(os.Stderr, "the work under %s is still running after its lease has ended: %s; exiting: %s\n", t.path, loss, overrunAdvice)
@@ -225,6 +234,9 @@ func (t *tenure) end(err error) time.Duration {
 	close(t.ended)
 	switch {
 	case t.loss != "", err != nil && t.cause == causeUnconfirmed, t.grant.token == 0 && !t.session.isConnected():
+		return 0
+	case t.grant.token == 0 && t.session.age(t.session.conn.SessionID()) >= ageStop:
+		// No response is likely, and outer work needs this time to obey its stop signal.
 		return 0
 	case t.grant.token == 0:
 		return time.Second

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"quorate/sdk/go/internal/endedtests"
 )
 
 const limit = 2 * time.Minute
@@ -63,6 +65,7 @@ func (c Config) Start(t testing.TB) *Ensemble {
 	}
 	terminate := func() { _ = command.Process.Signal(syscall.SIGTERM) }
 	t.Cleanup(func() {
+		endedtests.Count.Add(1)
 		terminate()
 		_ = command.Wait()
 		if t.Failed() && log.Len() > 0 {

@@ -84,18 +84,25 @@ def test_the_opt_out_only_reports_an_overrun(start, client, path):
     assert_succeeds(holder)
 
 
-def test_a_holder_that_resumes_from_a_pause_has_time_to_stop(start, client, path):
+@pytest.mark.parametrize("is_cleaning_up", [False, True])
+def test_a_holder_that_resumes_from_a_pause_has_time_to_stop(start, client, path, is_cleaning_up):
     holder = start("""
         try:
             with Lock(client, path).hold() as lease:
                 print("started", flush=True)
                 lease.stopping.wait()
+                print("signalled", flush=True)
+                sys.stdin.read()
                 time.sleep(TIMEOUT_S / 10)
         except LockLost:
             sys.exit(0)
         sys.exit(1)
     """)
-    await_start(holder).send_signal(signal.SIGSTOP)
+    await_start(holder)
+    if is_cleaning_up:
+        revoke(client, path)
+        assert holder.stdout.readline() == "signalled\n"
+    holder.send_signal(signal.SIGSTOP)
     wait_for_children(client, path, 0)
     holder.send_signal(signal.SIGCONT)
     assert_succeeds(holder)
@@ -145,6 +152,23 @@ def test_a_task_that_has_not_begun_or_was_dropped_is_no_overrun(start):
         time.sleep(TIMEOUT_S / 2)
         os._exit(0)
     """)
+    assert_succeeds(holder)
+
+
+def test_work_that_a_test_leaves_behind_does_not_end_the_test_runner(start):
+    holder = start("""
+        from quorate_locks.testing import Ensemble
+        def lead(_):
+            ensemble.close()
+            client.stop()
+            sys.stdin.read()
+            os._exit(0)
+        ensemble = Ensemble(servers=1)
+        client = KazooClient(ensemble.connect, timeout=TIMEOUT_S)
+        client.start(60)
+        Election(client, path).run(lead)
+    """)
+    assert any("still running" in line for line in holder.stderr)
     assert_succeeds(holder)
 
 

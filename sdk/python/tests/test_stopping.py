@@ -50,7 +50,15 @@ def catch_stopped(lease):
         lease.check()
 
 
-@pytest.mark.parametrize("see", [lambda it: it.stopping.wait(LIMIT_S), lambda it: it.stopping.is_set(), catch_stopped])
+def abort_a_call(lease):
+    aborted = threading.Event()
+    with lease.on_stop(aborted.set):
+        aborted.wait(LIMIT_S)
+
+
+@pytest.mark.parametrize(
+    "see", [lambda it: it.stopping.wait(LIMIT_S), lambda it: it.stopping.is_set(), catch_stopped, abort_a_call]
+)
 def test_a_lock_whose_work_has_seen_the_signal_is_stopped_but_an_election_succeeds(client, path, see):
     lock, election = Lock(client, path), Election(client, f"{path}-election")
     with pytest.raises(Stopped) as raised, lock.hold() as lease:
@@ -72,14 +80,36 @@ def test_a_task_that_swallows_its_cancellation_is_stopped(client, path):
 
 
 def test_work_that_ends_without_seeing_the_signal_succeeds(client, path):
-    lock, signalled = Lock(client, path), threading.Event()
+    lock = Lock(client, path)
     with lock.hold() as lease:
-        lease.check()
+        with lease.on_stop(pytest.fail):
+            lease.check()
         assert not lease.stopping.wait(0)
         lock.shutdown()
-        lease.on_stop(signalled.set)
-        assert signalled.wait(LIMIT_S)
         take(Lock(client, f"{path}-clean-up"))
+    assert record(client, path)["tenure"]["cause"] == "shut_down"
+
+
+def test_an_inner_lock_is_stopped_if_its_work_has_seen_the_leaders_signal(client, path):
+    def lead(term):
+        with pytest.raises(Stopped), Lock(client, f"{path}-inner").hold():
+            election.shutdown()
+            assert term.stopping.is_set()
+
+    election = Election(client, path)
+    election.run(lead)
+
+
+def test_an_outer_lock_is_stopped_only_if_the_inner_work_has_seen_its_signal(client, path):
+    def nest(is_shared):
+        outer, inner = Lock(client, path), Lock(client, f"{path}-inner")
+        with outer.hold(), pytest.raises(Stopped), inner.hold() as lease:
+            (outer if is_shared else inner).shutdown()
+            lease.check()
+
+    nest(is_shared=False)
+    with pytest.raises(Stopped):
+        nest(is_shared=True)
 
 
 def test_cancelling_a_wait_does_not_stop_work_that_has_started(client, path):

@@ -45,7 +45,7 @@ class Lease:
         """Calls `callback` once, on a new thread, at the stop signal, or now if that has been sent.
 
         Use it to abort a blocking call. The callback is removed at the end of the lock's block, or of a `with` block on
-        the result. Both wait for a running callback.
+        the result. Both wait for a running callback. Once it has been called, a lock's block raises `Stopped`.
         """
         if not callable(callback) or inspect.iscoroutinefunction(callback):
             raise TypeError(f"{callback!r} is not a valid stop callback: pass a synchronous function")

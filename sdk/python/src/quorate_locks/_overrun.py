@@ -9,6 +9,14 @@ _EXIT_CODE = 123
 _ADVICE = "make the work obey its stop signal sooner, or pass exit_on_overrun=False if its store checks tokens"
 # The descriptor of standard error. The pytest plugin replaces it with one that is not captured.
 stderr = 2
+# Counts the closed `testing.Ensemble`s. Work that a test leaves behind has no successor, and must not end later tests.
+closed_ensembles = 0
+
+
+def skip_pause(signalled_at: float, checked_at: float, now: float, timeout_s: float) -> float:
+    """Returns the start of the grace. A gap between checks that exceeds the grace is a pause, and does not count."""
+    gap_s = now - checked_at
+    return min(now, signalled_at + gap_s) if gap_s > timeout_s / 4 else signalled_at
 
 
 def deadline(signalled_at: float, lost_at: float, timeout_s: float) -> float:

@@ -78,7 +78,8 @@ class Tenure:
         self._is_endangered = False
         self.cause = self.reason = self.loss = ""
         self.is_signalled = self.is_overdue = False
-        self._signalled_at = self._lost_at = 0.0
+        self._signalled_at = self._lost_at = self._supervised_at = now()
+        self._closed_ensembles = _overrun.closed_ensembles
         self._is_cut_short = False
         self._mutex = threading.RLock()
 
@@ -86,7 +87,7 @@ class Tenure:
         with self._mutex:
             callback = StopCallback(function, self.target.path, self.callbacks, self._mutex)
             if self.stopping.is_sent and not self.has_ended:
-                callback._fire()
+                self.signal()
             return callback
 
     def remove_callbacks(self) -> list[Latch]:
@@ -97,6 +98,8 @@ class Tenure:
         with self._mutex:
             self.stopping.set()
             for callback in self.callbacks.copy():
+                # A call that the callback aborts may return normally.
+                self.stopping.was_seen = True
                 callback._fire()
 
     def stop(self, cause: str, reason: str) -> None:
@@ -157,12 +160,16 @@ class Tenure:
     def supervise(self) -> None:
         """Sends the stop signal if it is due, and reports an overrun. It never blocks."""
         self._update()
-        if self.loss and not self.is_overdue:
-            with self._mutex:
-                due = _overrun.deadline(self._signalled_at, self._lost_at, self.session.timeout_s)
-                self.is_overdue = self._is_running() and now() >= due
-            if self.is_overdue:
-                self._report_overrun()
+        with self._mutex:
+            at, timeout_s = now(), self.session.timeout_s
+            self._signalled_at = _overrun.skip_pause(self._signalled_at, self._supervised_at, at, timeout_s)
+            self._supervised_at = at
+            if not self.loss or self.is_overdue:
+                return
+            due = _overrun.deadline(self._signalled_at, self._lost_at, timeout_s)
+            self.is_overdue = self._is_running() and at >= due
+        if self.is_overdue:
+            self._report_overrun()
 
     def _is_running(self) -> bool:
         """A task of a closed event loop never runs again, but its threads may."""
@@ -171,7 +178,7 @@ class Tenure:
 
     def _report_overrun(self) -> None:
         message = f"the work under {self.target.path} is still running after its lease has ended: {self.loss}"
-        if self.target.must_exit:
+        if self.target.must_exit and self._closed_ensembles == _overrun.closed_ensembles:
             _overrun.end_process(message, self.session.timeout_s)
         start_thread("log", log.error, "%s", message)
 
@@ -189,9 +196,10 @@ class Tenure:
             self.left.open()
             return 0.0
         with self._mutex:
+            self.check()
+            self._share_sighting(error)
             # A leader's work is meant to end at the signal.
             self._is_cut_short = self.target.recipe == LOCK and self.is_signalled and self.stopping.was_seen
-            self.check()
             if not self.cause:
                 if not self.has_begun:
                     self.cause, self.reason = RELEASED, GAVE_UP
@@ -214,6 +222,13 @@ class Tenure:
         if not self.has_begun:
             return max(0.0, SILENT_S - self.runtime.silence_s)
         return max(0.0, until - self.session.age(self.owner)) * self.session.timeout_s
+
+    def _share_sighting(self, error: BaseException | None) -> None:
+        """Nested work can learn of a shared signal from any of its leases, or from the inner block's exception."""
+        signals = [it.stopping for it in (self, *self.followed) if it.is_signalled]
+        if isinstance(error, Stopped) or any(it.was_seen for it in signals):
+            for it in signals:
+                it.was_seen = True
 
     def conclude(self, error: BaseException | None) -> None:
         """Decides the result of every entry point: raises unless the work ran to its end while the lock was held."""

@@ -9,6 +9,8 @@ import urllib.error
 import urllib.request
 from typing import Any, Self
 
+from . import _overrun
+
 _LIMIT_S = 120
 
 
@@ -61,6 +63,7 @@ class Ensemble:
         self._post(f"/servers/{server_id}/restart")
 
     def close(self) -> None:
+        _overrun.closed_ensembles += 1
         with self._process:
             self._process.terminate()
 

@@ -26,8 +26,8 @@ public final class DistributedLock implements AutoCloseable {
      * Waits for the lock, runs {@code work} on this thread, and releases the lock once the work and its tasks have ended.
      *
      * @throws LockException.Lost if the lock may have been lost before the work ended
-     * @throws LockException.Stopped if the stop signal ended the work, if the work returned after {@link Lease#isStopping}
-     *         was true, or if the lock is closed
+     * @throws LockException.Stopped if the stop signal ended the work, if the work returned after seeing the signal
+     *         through its {@link Lease}, or if the lock is closed
      * @throws IllegalStateException if the call would wait for itself: in this lock's own work, or on the client's event thread
      * @throws Exception whatever else the work throws
      */

@@ -27,7 +27,7 @@ public interface Lease {
     /**
      * Runs {@code action}, such as {@code statement::cancel}, on another thread at the stop signal, or now if that has been sent.
      * The lock stays taken until the action has ended, and its exception is logged. An exception that the work throws
-     * afterwards becomes the cause of a {@link LockException.Stopped}.
+     * afterwards becomes the cause of a {@link LockException.Stopped}, and a lock's {@code run} throws that in any case.
      */
     default Registration onStop(StopAction action) {
         throw new UnsupportedOperationException(getClass().getName() + " does not implement onStop");

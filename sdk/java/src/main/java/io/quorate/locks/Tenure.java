@@ -48,7 +48,7 @@ final class Tenure implements Lease, Reservable {
     private volatile boolean hasStarted;
     private volatile boolean isEnded;
     private volatile boolean isSignalled;
-    /** The work has learnt of the stop signal from {@link #isStopping}. */
+    /** The work has learnt of the stop signal from {@link #isStopping} or {@link #check}. */
     private volatile boolean hasSeenSignal;
     private volatile boolean isOverdue;
     private volatile BooleanSupplier isProtected = () -> false;
@@ -57,6 +57,7 @@ final class Tenure implements Lease, Reservable {
     private boolean hasRunAction;
     private long owner;
     private long signalledAt;
+    private long supervisedAt = Clock.now();
     private long lostAt;
     private Throwable failure;
     private boolean hasSignalledFailure;
@@ -272,7 +273,8 @@ final class Tenure implements Lease, Reservable {
     /** Counts work that has seen the stop signal and returned as stopped. Call it after {@link #run}. */
     void requireCompletion() {
         synchronized (guard) {
-            if (hasSeenSignal && failure == null) {
+            // A call that a stop action has cancelled may return normally.
+            if ((hasSeenSignal || hasRunAction) && failure == null) {
                 noteFailure(stopError(null));
             }
         }
@@ -281,8 +283,7 @@ final class Tenure implements Lease, Reservable {
     @Override
     public void check() throws LockException.Stopped {
         synchronized (guard) {
-            applyDeadlines();
-            if (cause != null) {
+            if (isStopping()) {
                 if (workers.containsKey(Thread.currentThread())) {
                     Thread.interrupted();
                 }
@@ -427,8 +428,13 @@ final class Tenure implements Lease, Reservable {
         long timeoutNs = session.timeoutNs();
         synchronized (guard) {
             applyDeadlines();
-            // After a pause, the loss lies in the past, but the work has only just been signalled.
-            if (parts == 0 || loss == null || Clock.now() < Math.max(lostAt + timeoutNs / 24, signalledAt + timeoutNs / 4)) {
+            long now = Clock.now();
+            // A gap between checks that exceeds the grace is a pause of the process, and does not count.
+            if (now - supervisedAt > timeoutNs / 4) {
+                signalledAt = Math.min(now, signalledAt + now - supervisedAt);
+            }
+            supervisedAt = now;
+            if (parts == 0 || loss == null || now < Math.max(lostAt + timeoutNs / 24, signalledAt + timeoutNs / 4)) {
                 return;
             }
         }

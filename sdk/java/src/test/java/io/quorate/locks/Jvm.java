@@ -53,6 +53,11 @@ public final class Jvm implements AutoCloseable {
         assertEquals(0, new ProcessBuilder("sh", "-c", "kill -" + name + " " + process.pid()).start().waitFor());
     }
 
+    /** Ends the program's standard input. */
+    public void closeInput() throws IOException {
+        process.getOutputStream().close();
+    }
+
     /** Waits for the exit, and returns standard error. */
     public String assertExit(int code) throws Exception {
         assertTrue(process.waitFor(60, SECONDS), "the program is still running");

@@ -22,6 +22,16 @@ class OverrunTest extends ServerTestBase {
                     assertThrows(LockException.Lost.class,
                             () -> new DistributedLock(client, "/lock").run(held -> cleanUpFor(Jvm.TIMEOUT_MS / 16)));
                     break;
+                case "clean up":
+                    DistributedLock lock = new DistributedLock(client, "/lock");
+                    assertThrows(LockException.Lost.class, () -> lock.run(held -> {
+                        lock.close();
+                        Thread.interrupted();
+                        System.out.println("started");
+                        System.in.read();
+                        Thread.sleep(Jvm.TIMEOUT_MS / 16);
+                    }));
+                    break;
                 case "shut down slowly":
                     Runtime.getRuntime().addShutdownHook(new Thread(election::close));
                     election.run(term -> cleanUpFor(Jvm.TIMEOUT_MS / 3));
@@ -56,9 +66,19 @@ class OverrunTest extends ServerTestBase {
 
     @Test
     void theGraceBeginsAfterAPause() throws Exception {
-        try (Jvm holder = new Jvm(Program.class, quorate.connect(), "obey")) {
+        assertSurvivesPause("obey");
+    }
+
+    @Test
+    void aPauseDuringTheCleanUpDoesNotUseUpTheGrace() throws Exception {
+        assertSurvivesPause("clean up");
+    }
+
+    private void assertSurvivesPause(String behaviour) throws Exception {
+        try (Jvm holder = new Jvm(Program.class, quorate.connect(), behaviour)) {
             holder.signal("STOP");
             lock.run(Lease::check);
+            holder.closeInput();
             holder.signal("CONT");
             holder.assertExit(0);
         }

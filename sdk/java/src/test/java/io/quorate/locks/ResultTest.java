@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.fail;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
@@ -28,6 +29,25 @@ class ResultTest extends ServerTestBase {
         assertThrowsExactly(LockException.Stopped.class, () -> lock.tryRun(Duration.ZERO, held -> leaveLoop(held, "/lock")));
         assertThrowsExactly(LockException.Stopped.class, () -> lock.run(held -> held.fork(task -> leaveLoop(task, "/lock"))));
         assertFalse(Thread.interrupted());
+    }
+
+    @Test
+    void workThatCatchesAFailedCheckIsStopped() {
+        assertThrowsExactly(LockException.Stopped.class, () -> lock.run(held -> {
+            revoke("/lock");
+            sleepUntilInterrupted();
+            assertThrows(LockException.Stopped.class, held::check);
+        }));
+    }
+
+    @Test
+    void workWhoseCancelledCallReturnsNormallyIsStopped() {
+        assertThrowsExactly(LockException.Stopped.class, () -> lock.run(held -> {
+            CompletableFuture<Void> call = new CompletableFuture<>();
+            held.onStop(() -> call.complete(null));
+            revoke("/lock");
+            call.join();
+        }));
     }
 
     @Test
