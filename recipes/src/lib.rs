@@ -228,6 +228,13 @@ pub use value::number::Number;
 pub use value::rate_limiter::{OnOutage, RateLimiter};
 pub use value::shared_value::{Format, SharedValue, Values, Versioned};
 
+/// For the `quorate` command. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::job::calendar::Calendar;
+    pub use crate::job::periods::Period;
+}
+
 // An example now, still exported for programs that use it. Its own tests do not need the warning.
 #[cfg_attr(
     not(test),

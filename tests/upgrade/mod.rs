@@ -3,6 +3,7 @@
 
 mod ensemble;
 mod etcd;
+mod jobs;
 
 use std::path::PathBuf;
 

@@ -153,6 +153,11 @@ impl Options {
         })
     }
 
+    /// Returns `--timeout` or its variable, without the default.
+    pub(crate) fn given_timeout(&self) -> Option<Duration> {
+        self.given.timeout
+    }
+
     /// The same for other members of the same ensemble.
     pub(crate) fn at_members(&self, server: &str) -> Self {
         Self {

@@ -18,13 +18,13 @@ const FLAG: &str = "--wait-for-background";
 /// A job whose period does not end during a test.
 const JOB: &str = "lock /job --every 36500d --session-timeout 600s --grace 0s";
 
-struct Host {
-    server: Lone,
+pub(crate) struct Host {
+    pub(crate) server: Lone,
     _directory: TempDir,
 }
 
 impl Host {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let directory = TempDir::new().expect("a directory");
         let mut server = Lone::new(directory.path());
         server.start();
@@ -40,14 +40,14 @@ impl Host {
         host
     }
 
-    fn command(&self, words: &str) -> Command {
+    pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = isolated(env!("CARGO_BIN_EXE_quorate"));
         command.env("QUORATE_SERVER", self.server.address());
         command.args(words.split(' '));
         command
     }
 
-    fn record(&self) -> Value {
+    pub(crate) fn record(&self) -> Value {
         serde_json::from_str(&run(&mut self.command("get /job"), 0)).expect("JSON")
     }
 
@@ -69,12 +69,12 @@ impl Host {
 }
 
 #[track_caller]
-fn run(command: &mut Command, code: i32) -> String {
+pub(crate) fn run(command: &mut Command, code: i32) -> String {
     said(&command.output().expect("it starts"), code)
 }
 
 /// Waits for the exit without closing standard input.
-fn exit_code(mut child: Child) -> Option<i32> {
+pub(crate) fn exit_code(mut child: Child) -> Option<i32> {
     until("quorate exits", || {
         child.try_wait().is_ok_and(|it| it.is_some())
     });

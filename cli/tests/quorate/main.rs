@@ -22,6 +22,7 @@ mod log_file;
 mod lone;
 mod names;
 mod offline;
+mod periods;
 mod recover;
 mod run;
 mod sample_etcd;

@@ -4,12 +4,14 @@
 //! the record that something is to be done stands in line for the lock, and looks again when it has it. Each write
 //! of the record is a transaction that only the holder of the lock can make.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use quorate_client::{Client, Reason};
 use tokio_util::sync::CancellationToken;
 
-use crate::job::periods::{Every, compare};
+use crate::job::calendar::Calendar;
+use crate::job::periods::{Every, Period, compare};
 use crate::job::run::JobRun;
 use crate::job::status::{JobStatus, next};
 use crate::lock::acquire::Acquire;
@@ -103,6 +105,11 @@ pub struct PeriodicJob {
     shutdown: CancellationToken,
 }
 
+/// Returns the period that may start now, given the job's latest run.
+trait Due: Fn(Option<&JobStatus>) -> Result<Option<Period>, Error> {}
+
+impl<F: Fn(Option<&JobStatus>) -> Result<Option<Period>, Error>> Due for F {}
+
 /// What became of an attempt.
 enum Turn {
     /// There was nothing to do.
@@ -180,18 +187,21 @@ impl PeriodicJob {
         W: Future<Output = Result<(), E>>,
         E: std::fmt::Display,
     {
-        every.check()?;
+        let calendar = Calendar::following(every)?;
         let clock = self.options.client().clock();
-        let due = || {
-            let now = every.at(clock.wall());
-            (now.since <= self.start_within).then_some(now.name)
+        // Until the next period, when `due` was last called.
+        let left = Mutex::new(LOOK);
+        let due = |last: Option<&JobStatus>| {
+            let now = calendar.period(&self.path, last, clock.wall())?;
+            *left.lock() = now.left;
+            Ok(Some(now).filter(|now| now.since <= self.start_within))
         };
         loop {
             match self.settle(&due, &mut work).await {
                 Err(Error::Stopped { .. }) => return Ok(()),
                 settled => drop(settled?),
             }
-            let pause = every.at(clock.wall()).left.min(LOOK);
+            let pause = LOOK.min(*left.lock());
             if self
                 .unless_shut_down(tokio::time::sleep(pause))
                 .await
@@ -226,7 +236,8 @@ impl PeriodicJob {
             let what = "the period name is empty: use a name such as 2026-12-22";
             return Err(Error::InvalidArgument(what.to_owned()));
         }
-        let done = self.settle(&|| Some(period.to_owned()), &mut work).await?;
+        let due = |_: Option<&JobStatus>| Ok(Some(Period::named(period.to_owned())));
+        let done = self.settle(&due, &mut work).await?;
         Ok(done.is_some_and(|done| compare(&done, period).is_eq()))
     }
 
@@ -245,18 +256,41 @@ impl PeriodicJob {
     ///
     /// [`Error::InvalidArgument`] if the period is empty or the lease is of another lock; the errors of [`JobRun::save`].
     pub async fn begin(&self, lease: &Lease, period: &str) -> Result<Option<JobRun>, Error> {
-        if period.is_empty() || lease.path() != self.options.line.path {
+        self.begin_period(lease, |_| Ok(Period::named(period.to_owned())))
+            .await
+    }
+
+    /// Like [`PeriodicJob::begin`], for the period of `calendar` that contains `time`. Not a stable API.
+    #[doc(hidden)]
+    pub async fn begin_at(
+        &self,
+        lease: &Lease,
+        calendar: &Calendar,
+        time: SystemTime,
+    ) -> Result<Option<JobRun>, Error> {
+        self.begin_period(lease, |last| calendar.period(&self.path, last, time))
+            .await
+    }
+
+    /// The period is named only under the lock, because the previous holder may have chosen the job's time zone.
+    async fn begin_period(
+        &self,
+        lease: &Lease,
+        period: impl FnOnce(Option<&JobStatus>) -> Result<Period, Error>,
+    ) -> Result<Option<JobRun>, Error> {
+        let (last, version) = self.read().await?;
+        let period = period(last.as_ref())?;
+        if period.name.is_empty() || lease.path() != self.options.line.path {
             let what = format!(
                 "a run of {} needs a period name and a lease of the job's own lock",
                 self.path
             );
             return Err(Error::InvalidArgument(what));
         }
-        let (last, version) = self.read().await?;
-        if last.as_ref().is_some_and(|last| last.covers(period)) {
+        if last.as_ref().is_some_and(|last| last.covers(&period.name)) {
             return Ok(None);
         }
-        let status = JobStatus::begin(last, period, lease, self.options.client().clock().wall());
+        let status = JobStatus::begin(last, &period, lease, self.options.client().clock().wall());
         JobRun::begin(lease.clone(), &self.path, status, version)
             .await
             .map(Some)
@@ -276,11 +310,7 @@ impl PeriodicJob {
     }
 
     /// Returns when nothing is to be done; the last period that was done here, if one was.
-    async fn settle<F, W, E>(
-        &self,
-        due: &impl Fn() -> Option<String>,
-        work: &mut F,
-    ) -> Result<Option<String>, Error>
+    async fn settle<F, W, E>(&self, due: &impl Due, work: &mut F) -> Result<Option<String>, Error>
     where
         F: FnMut(JobRun) -> W,
         W: Future<Output = Result<(), E>>,
@@ -322,11 +352,7 @@ impl PeriodicJob {
         }
     }
 
-    async fn attempt<F, W, E>(
-        &self,
-        due: &impl Fn() -> Option<String>,
-        work: &mut F,
-    ) -> Result<Turn, Error>
+    async fn attempt<F, W, E>(&self, due: &impl Due, work: &mut F) -> Result<Turn, Error>
     where
         F: FnMut(JobRun) -> W,
         W: Future<Output = Result<(), E>>,
@@ -338,7 +364,7 @@ impl PeriodicJob {
         {
             metrics.on_period_done(&self.path, &done.period, done.at);
         }
-        let now = due();
+        let now = due(last.as_ref())?.map(|now| now.name);
         if next(last.as_ref(), now.as_deref(), self.attempts).is_none() {
             if let (Some(last), Some(now)) = (&last, &now)
                 && compare(now, &last.period).is_lt()
@@ -360,12 +386,7 @@ impl PeriodicJob {
     }
 
     /// Runs the work while the lock is held, if there is still something to do.
-    async fn hold<F, W, E>(
-        &self,
-        lease: Lease,
-        due: &impl Fn() -> Option<String>,
-        work: &mut F,
-    ) -> Result<Turn, Error>
+    async fn hold<F, W, E>(&self, lease: Lease, due: &impl Due, work: &mut F) -> Result<Turn, Error>
     where
         F: FnMut(JobRun) -> W,
         W: Future<Output = Result<(), E>>,
@@ -381,11 +402,18 @@ impl PeriodicJob {
                 return Ok(Turn::Ran(None));
             }
         }
-        let now = due();
-        let Some(period) = next(last.as_ref(), now.as_deref(), self.attempts) else {
+        let now = due(last.as_ref())?;
+        let name = next(
+            last.as_ref(),
+            now.as_ref().map(|it| &*it.name),
+            self.attempts,
+        );
+        let candidates = [now.clone(), last.as_ref().map(JobStatus::same_period)];
+        let Some(chosen) = (candidates.into_iter().flatten()).find(|it| Some(&*it.name) == name)
+        else {
             return Ok(Turn::Nothing);
         };
-        let period = period.to_owned();
+        let period = chosen.name.clone();
         if let Some(last) = &last
             && last.is_given_up_for(&period)
         {
@@ -397,7 +425,7 @@ impl PeriodicJob {
                 "abandoning a failed period because a later one is due"
             );
         }
-        let status = JobStatus::begin(last, &period, &lease, clock.wall());
+        let status = JobStatus::begin(last, &chosen, &lease, clock.wall());
         let run = JobRun::begin(lease.clone(), &self.path, status, version).await?;
         lease.suspend_progress(false);
         tracing::info!(

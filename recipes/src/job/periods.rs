@@ -21,6 +21,9 @@ const LAST_SECOND: u64 = 253_402_300_799;
 ///
 /// A period is named after its start: `2026-12-22` if the length is a whole number of days,
 /// otherwise `2026-12-22T14:05:00Z`.
+///
+/// If `quorate lock --every` has started a job in a [time zone](crate::JobStatus::zone),
+/// [`PeriodicJob::run`](crate::PeriodicJob::run) counts whole days without an offset in that zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Every {
     length: Duration,
@@ -71,6 +74,15 @@ impl Every {
         Err(Error::InvalidArgument(what))
     }
 
+    /// Returns the length in days, if every period begins at midnight.
+    pub(crate) fn whole_days(self) -> Option<i64> {
+        let seconds = self.length.as_secs();
+        let is_whole = self.offset.is_zero() && seconds.is_multiple_of(DAY_SECONDS);
+        i64::try_from(seconds / DAY_SECONDS)
+            .ok()
+            .filter(|_| is_whole)
+    }
+
     /// The period that there is now.
     pub(crate) fn at(self, now: SystemTime) -> Period {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -85,21 +97,39 @@ impl Every {
         }
         let end = begin.saturating_add(Duration::from_secs(length));
         Period {
-            name,
             since: now.saturating_sub(begin),
             left: end.saturating_sub(now),
+            ..Period::named(name)
         }
     }
 }
 
 /// A period, as seen at some time in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Period {
-    pub(crate) name: String,
+pub struct Period {
+    /// The name, by which periods are ordered.
+    pub name: String,
     /// How long ago it has begun.
     pub(crate) since: Duration,
     /// Until the next one.
-    pub(crate) left: Duration,
+    pub left: Duration,
+    /// The time zone in which the period is counted, or `None` for fixed periods in UTC.
+    pub zone: Option<String>,
+    /// The name of the fixed period in UTC at the same time, if it differs.
+    pub(crate) utc_name: Option<String>,
+}
+
+impl Period {
+    /// Returns a period of a custom calendar, of which only the name is known.
+    pub(crate) fn named(name: String) -> Self {
+        Self {
+            name,
+            since: Duration::ZERO,
+            left: Duration::ZERO,
+            zone: None,
+            utc_name: None,
+        }
+    }
 }
 
 /// Which of two periods is the later, by their names: as text, but numbers in it by their value, so

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::job::periods::compare;
+use crate::job::periods::{Period, compare};
 use crate::shared::directory::{Kind, refuse_others};
 use crate::{Error, Lease};
 
@@ -40,6 +40,13 @@ pub struct JobStatus {
     /// The latest completed period, which may be this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_done: Option<PeriodDone>,
+    /// The time zone in which days and months are counted: a name such as `Europe/Helsinki`, or a POSIX rule. `None` for
+    /// fixed periods in UTC. The first run decides it, and only `quorate lock --every` chooses a zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// See [`Marked::local_period`].
+    #[serde(skip)]
+    utc_period: Option<String>,
     /// As the work has saved it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<Value>,
@@ -79,7 +86,11 @@ pub enum JobState {
 struct Marked<'a> {
     recipe: Kind,
     #[serde(flatten)]
-    status: &'a JobStatus,
+    status: JobStatus,
+    /// The period's name in the job's zone, if `period` has another name in UTC. Release 0.5.1 reads only `period`, so it
+    /// neither repeats nor skips a run during a rolling upgrade or after a rollback.
+    #[serde(rename = "localPeriod", skip_serializing_if = "Option::is_none")]
+    local_period: Option<&'a str>,
 }
 
 impl JobStatus {
@@ -100,32 +111,53 @@ impl JobStatus {
         };
         let value: Value = serde_json::from_slice(data).map_err(foreign)?;
         let is_mark = value.get("recipe").is_some() && value.get("period").is_none();
-        match is_mark {
-            true => Ok(None),
-            false => serde_json::from_value(value).map(Some).map_err(foreign),
+        if is_mark {
+            return Ok(None);
         }
+        let mut status = Self::deserialize(&value).map_err(foreign)?;
+        if let Some(local) = value.get("localPeriod").and_then(Value::as_str) {
+            status.utc_period = Some(std::mem::replace(&mut status.period, local.to_owned()));
+        }
+        Ok(Some(status))
     }
 
     /// # Errors
     ///
     /// [`Error::Unwritable`].
     pub(crate) fn encode(&self, path: &str) -> Result<Vec<u8>, Error> {
-        let recipe = Kind::PeriodicJob;
-        let status = self;
-        serde_json::to_vec(&Marked { recipe, status }).map_err(|error| Error::Unwritable {
+        let marked = Marked {
+            recipe: Kind::PeriodicJob,
+            status: Self {
+                period: self.utc_period.as_ref().unwrap_or(&self.period).clone(),
+                ..self.clone()
+            },
+            local_period: self.utc_period.as_ref().map(|_| &*self.period),
+        };
+        serde_json::to_vec(&marked).map_err(|error| Error::Unwritable {
             path: path.to_owned(),
             what: error.to_string(),
         })
     }
 
     /// The record of a run that begins. One that goes on with a period has its progress.
-    pub(crate) fn begin(last: Option<Self>, period: &str, lease: &Lease, now: SystemTime) -> Self {
+    pub(crate) fn begin(
+        last: Option<Self>,
+        period: &Period,
+        lease: &Lease,
+        now: SystemTime,
+    ) -> Self {
         let last_done = last.as_ref().and_then(|last| last.last_done.clone());
-        let same = last.filter(|last| compare(&last.period, period).is_eq());
+        let zone = last
+            .as_ref()
+            .map_or(&period.zone, |last| &last.zone)
+            .clone();
+        let same = last.filter(|last| compare(&last.period, &period.name).is_eq());
         let attempt = same.as_ref().map_or(0, |same| same.attempt);
         let (error, progress) = same.map_or((None, None), |same| (same.error, same.progress));
         Self {
-            period: period.to_owned(),
+            period: period.name.clone(),
+            zone,
+            utc_period: period.utc_name.clone(),
             state: JobState::Running,
             attempt: attempt.saturating_add(1),
             identity: lease.identity().to_owned(),
@@ -135,6 +167,14 @@ impl JobStatus {
             error,
             last_done,
             progress,
+        }
+    }
+
+    /// Returns this run's period, for another attempt.
+    pub(crate) fn same_period(&self) -> Period {
+        Period {
+            utc_name: self.utc_period.clone(),
+            ..Period::named(self.period.clone())
         }
     }
 
@@ -238,6 +278,8 @@ mod tests {
             seconds: Some(10.0),
             error: None,
             last_done: None,
+            zone: None,
+            utc_period: None,
             progress: None,
         }
     }
@@ -280,6 +322,15 @@ mod tests {
             let lost = status("1", JobState::Running, 1).pause_left(pause, now);
             assert_eq!(lost, Duration::ZERO);
         }
+    }
+
+    #[test]
+    fn the_sample_with_a_zone_is_read_by_its_local_period_and_written_unchanged() {
+        let sample = include_bytes!("samples/record-with-zone.json");
+        let status = JobStatus::parse("/job", sample).unwrap().unwrap();
+        assert_eq!(status.zone.as_deref(), Some("America/New_York"));
+        assert!(status.covers("2026-12-22") && !status.covers("2026-12-23"));
+        assert_eq!(status.encode("/job").unwrap(), sample.trim_ascii_end());
     }
 
     #[test]

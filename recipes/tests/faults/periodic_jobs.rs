@@ -431,3 +431,32 @@ async fn a_record_that_cannot_be_read_is_no_reason_to_do_it_again() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_daily_job_follows_the_zone_in_its_record_but_never_chooses_one() {
+    let (server, client) = start().await;
+    // It is 2026-12-24 in Tokyo.
+    let now = humantime::parse_rfc3339("2026-12-23T20:00:00Z").unwrap();
+    let runner = Client::builder(&server.connect_string()).clock(Clock::tokio(now));
+    let runner = runner.connect().await.unwrap();
+    let record = r#"{"recipe":"periodic-job","period":"2026-12-22","localPeriod":"2026-12-23","zone":"Asia/Tokyo",
+        "state":"done","attempt":1,"identity":"cron","token":1,"began":"2026-12-22T20:00:00Z"}"#;
+    client.create("/zoned", record).await.unwrap();
+    for (path, period, zone) in [
+        ("/zoned", "2026-12-24", Some("Asia/Tokyo")),
+        ("/new", "2026-12-23", None),
+    ] {
+        let shutdown = CancellationToken::new();
+        let job = PeriodicJob::new(&runner, path).shutdown(shutdown.clone());
+        let work = |_| async {
+            shutdown.cancel();
+            Ok::<_, Error>(())
+        };
+        soon("the run", job.run(Every::new(24 * HOUR), work))
+            .await
+            .unwrap();
+        let status = job.status().await.unwrap().unwrap();
+        assert_eq!((&*status.period, status.zone.as_deref()), (period, zone));
+        assert_eq!(status.state, JobState::Done);
+    }
+}

@@ -21,7 +21,8 @@ use crate::online::verb::*;
          With --every, the command runs only if no host has completed the current period, and otherwise quorate exits \
          with 0. Exit code 0 of the command completes the period; after any other, the next invocation tries again. The \
          command also receives QUORATE_PERIOD, such as 2026-12-22, and QUORATE_ATTEMPT. 'quorate get PATH' shows the latest \
-         run.\n\n\
+         run. A new job counts days and months in the time zone of CRON_TZ, TZ or the system, and all hosts then follow \
+         that zone. Shorter periods are counted in UTC. An invocation waits for the servers and the lock until its period ends.\n\n\
          {PROMISES}\n\n\
          {EXIT_CODES}"
     ))]
@@ -40,12 +41,12 @@ pub(crate) struct Hold {
     /// Create PATH as a container, which is deleted when the lock is idle; not for a lock that kazoo shares
     #[arg(long, conflicts_with_all = ["limit", "every", "lock_delay"])]
     delete_when_idle: bool,
-    /// Run the command at most once successfully per period of this length, such as 1h or 1d, counted in UTC
+    /// Run the command at most once successfully per period of this length, such as 1h, 1d or 1month
     #[arg(long, value_name = "TIME", value_parser = period::Length::parse, requires = "COMMAND", conflicts_with_all = ["limit", "naming"])]
     every: Option<period::Length>,
-    /// Begin each period this much later, such as 2h for days that begin at 02:00 UTC
-    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "0s", requires = "every")]
-    offset: Duration,
+    /// Count periods in UTC, and begin each this much later, such as 2h for days that begin at 02:00 UTC
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, requires = "every")]
+    offset: Option<Duration>,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
@@ -54,7 +55,7 @@ pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
     // Before any waiting, which could last into the next period.
     let period = given
         .every
-        .map(|length| period::current(length, given.offset))
+        .map(|length| period::Invocation::now(length, given.offset))
         .transpose()?;
     let naming = match given.naming.as_deref() {
         None => Naming::default(),
@@ -64,7 +65,9 @@ pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
     };
     cli.ending.takes_its_time();
     let cli = cli.clone();
-    Turns::run(&given.path, &given.options, |mut turns| async move {
+    let mut options = given.options.clone();
+    options.period = given.every.map(|it| it.duration);
+    Turns::run(&given.path, &options, |mut turns| async move {
         let client = match turns.connect(&cli).await? {
             Waited::Granted(client) => client,
             Waited::Interrupted(exit) => return Ok(exit),

@@ -16,7 +16,7 @@ pub(super) const EXIT_CODES: &str = "Exit codes:\n  \
     the command's exit code, or 128 + N if signal N killed it\n  \
     123  the lock or leadership was lost or revoked, or --check failed, so the command was stopped;\n       \
     or the command exited with 0, but the lock may have been lost before that\n  \
-    124  not acquired within --wait\n  \
+    124  not acquired within --wait, or before the period of --every ended\n  \
     125  quorate failed before the command ran\n  \
     126  the command is not executable\n  \
     127  the command was not found";
@@ -54,7 +54,7 @@ pub(crate) struct Options {
     /// Identity shown to other clients [default: host name and process ID]
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// Wait at most TIME for another holder, such as 30s; 0 tries once, and waits out --lock-delay [default: wait indefinitely]
+    /// Wait at most TIME for the servers and another holder, such as 30s; 0 tries once, and waits out --lock-delay [default: wait indefinitely]
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     pub(super) wait: Option<Duration>,
     /// Maximum time between SIGTERM and SIGKILL; shortened if the session would expire first
@@ -78,10 +78,13 @@ pub(crate) struct Options {
     /// Keep the session's ticket in FILE, for 'quorate sessions close' to use if all of quorate's processes are killed
     #[arg(long, value_name = "FILE")]
     pub(super) ticket_file: Option<PathBuf>,
+    /// The length of `--every`, which limits the first connection if there is no `--wait`.
+    #[arg(skip)]
+    pub(super) period: Option<Duration>,
 }
 
 /// The time for connecting if `--wait` is shorter. It covers a silent server and an election.
-const CONNECT_MIN: Duration = Duration::from_secs(10);
+pub(super) const CONNECT_MIN: Duration = Duration::from_secs(10);
 
 impl Options {
     /// Refuses a command that cannot be run before anybody waits for the lock.
@@ -112,12 +115,12 @@ impl Options {
 
     /// A session for this lock alone.
     pub(super) async fn connect(&self, cli: &Cli) -> Result<Client, Failure> {
-        let patience = self
-            .wait
-            .map_or(Duration::MAX, |wait| wait.max(CONNECT_MIN));
+        let patience = self.wait.or(self.period).map(|it| it.max(CONNECT_MIN));
+        let limits = patience.into_iter().chain(cli.options.given_timeout());
+        let timeout = limits.min().unwrap_or(cli.options.timeout);
         let connected = cli.options.connect(|builder| {
             builder
-                .connect_timeout(cli.options.timeout.min(patience))
+                .connect_timeout(timeout)
                 .session_timeout(self.session_timeout)
                 .on_expiry(OnExpiry::NewSession)
                 .keep_lease(true)

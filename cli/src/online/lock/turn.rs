@@ -16,7 +16,7 @@ use super::{escaped, failure};
 use crate::online::verb::*;
 
 const LOST: Exit = Exit::Command(123);
-const NOT_OBTAINED: Exit = Exit::Command(124);
+pub(super) const NOT_OBTAINED: Exit = Exit::Command(124);
 
 /// People are told whom they wait for when it takes longer than this.
 const SHORT: Duration = Duration::from_secs(1);
@@ -112,6 +112,16 @@ impl Turns {
             }
         }
         Ok(Waited::Granted(client))
+    }
+
+    /// Ends the wait for the first turn after `limit`, unless `--wait` ends it earlier. Returns true if `limit` applies.
+    pub(super) fn wait_at_most(&mut self, limit: Duration) -> bool {
+        let until = Instant::now() + limit;
+        let is_earlier = self.until.is_none_or(|it| until < it);
+        if is_earlier {
+            self.until = Some(until);
+        }
+        is_earlier
     }
 
     /// Starts a guard if there is a command to run.
@@ -245,11 +255,9 @@ impl Turns {
                 late(&format!("{path} is held by {}", named(&holder)))
             }
             Error::HeldByAnother { holder, .. } => {
-                let limit = humantime::format_duration(limit.unwrap_or_default());
-                let holder = named(&holder);
-                late(&format!(
-                    "could not acquire {path} within {limit}: {holder} holds it"
-                ))
+                let within = limit.map(|it| format!(" within {}", humantime::format_duration(it)));
+                let (within, holder) = (within.unwrap_or_default(), named(&holder));
+                late(&format!("could not acquire {path}{within}: {holder} holds it"))
             }
             Error::LockDelay { .. } => late(&format!("{error}: use a longer --wait, or --wait 0, which waits out the delay")),
             Error::TimedOut { .. } => {

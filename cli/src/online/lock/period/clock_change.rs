@@ -1,6 +1,6 @@
 //! Detects a run that is skipped because the local clocks went forward.
 //!
-//! Cron schedules in local time, but periods are counted in UTC. When summer time starts, a job near a boundary moves into
+//! Cron schedules in local time, but periods without a time zone are counted in UTC. When summer time starts, a job near a boundary moves into
 //! the period that its previous run has completed. All times are seconds since the Unix epoch.
 
 use std::ops::Range;

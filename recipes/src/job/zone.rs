@@ -1,0 +1,90 @@
+//! Time zones by the text that a job's record stores: a name from the tz database, or a POSIX rule such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+
+use std::path::Path;
+use std::{env, fs};
+
+use jiff::tz::{self, TimeZone, TimeZoneDatabase};
+use jiff::{SignedDuration, Timestamp};
+
+const UTC: &str = "UTC";
+const SYSTEM_ZONE: &str = "/etc/localtime";
+
+/// Looks up a zone in the host's database, which cron uses too, or else in the built-in copy.
+pub(crate) fn resolve(zone: &str) -> Option<TimeZone> {
+    let found = tz::db().get(zone);
+    let found = found.or_else(|_| TimeZoneDatabase::bundled().get(zone));
+    found.or_else(|_| TimeZone::posix(zone)).ok()
+}
+
+/// Returns the zone by which cron schedules this process: that of `CRON_TZ`, `TZ` or the system.
+pub(crate) fn of_cron() -> String {
+    let cron = env::var("CRON_TZ").ok().filter(|it| !it.is_empty());
+    let setting = cron.or_else(|| env::var("TZ").ok());
+    of_setting(setting.as_deref().unwrap_or(SYSTEM_ZONE))
+}
+
+/// An empty or invalid setting means UTC, as it does for the C library.
+fn of_setting(setting: &str) -> String {
+    let setting = setting.trim_start_matches(':');
+    let zone = match setting.starts_with('/') {
+        true => of_file(Path::new(setting)),
+        false => Some(setting.to_owned()),
+    };
+    let zone = zone.filter(|it| resolve(it).is_some());
+    zone.unwrap_or_else(|| UTC.to_owned())
+}
+
+/// Returns the name of the zone that `file` links to, or else the rule in its last line (RFC 8536, section 3.3).
+fn of_file(file: &Path) -> Option<String> {
+    let contents = fs::read(file).ok()?;
+    let actual = TimeZone::tzif("local", &contents).ok()?;
+    // A container may have its host's file mounted over the link's target.
+    let is_actual = |name: &&str| {
+        let season = |days: i64| Timestamp::now() + SignedDuration::from_hours(24 * days);
+        let mut seasons = [0, 91, 182, 273].map(season).into_iter();
+        resolve(name).is_some_and(|it| seasons.all(|at| it.to_offset(at) == actual.to_offset(at)))
+    };
+    let target = fs::canonicalize(file).ok()?;
+    let name = target.to_str().and_then(|it| it.rsplit_once("zoneinfo/"));
+    let rule = || str::from_utf8(contents.rsplit(|it| *it == b'\n').nth(1)?).ok();
+    let zone = name.map(|it| it.1).filter(is_actual).or_else(rule);
+    zone.map(str::to_owned)
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    /// A file of version 2 with one fixed offset, nine hours east.
+    fn tokyo() -> Vec<u8> {
+        let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
+        let offset = (9 * 3600_i32).to_be_bytes();
+        let part = [&b"TZif2"[..], &[0; 15], &counts, &offset, b"\0\0JST\0"].concat();
+        [&part[..], &part, b"\nJST-9\n"].concat()
+    }
+
+    #[test]
+    fn a_setting_is_stored_as_a_name_or_rule_that_other_hosts_can_resolve() {
+        let directory = tempfile::tempdir().unwrap();
+        let linked_to = |name: &str| {
+            let target = directory.path().join(name);
+            fs::create_dir_all(target.parent().unwrap()).unwrap();
+            fs::write(&target, tokyo()).unwrap();
+            let link = directory.path().join(name.replace('/', "-") + ".link");
+            std::os::unix::fs::symlink(target, &link).unwrap();
+            link.display().to_string()
+        };
+        for (setting, expected) in [
+            (":Europe/Helsinki", "Europe/Helsinki"),
+            ("AAA0BBB,M3.5.0,M10.5.0", "AAA0BBB,M3.5.0,M10.5.0"),
+            (&linked_to("zoneinfo/Asia/Tokyo"), "Asia/Tokyo"),
+            (&linked_to("zoneinfo/Etc/UTC"), "JST-9"),
+            (&linked_to("copy"), "JST-9"),
+            ("/nonexistent", UTC),
+            ("Mars/Olympus", UTC),
+            ("", UTC),
+        ] {
+            assert_eq!(of_setting(setting), expected, "{setting}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Hosts of a released version and of this one run the same job of `quorate lock --every`, in a zone far from UTC.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use quorate_tests::environment::isolated;
+use quorate_tests::process::run;
+use quorate_tests::server::quorate_binary;
+use serde_json::Value;
+
+use super::released;
+use crate::ensemble::scene::ensemble;
+
+#[test]
+#[ignore = "CI tier: needs a released binary"]
+fn released_hosts_and_new_ones_run_a_period_once_whichever_has_started_the_job() {
+    let (old, new) = (released(), quorate_binary().unwrap());
+    let mut ensemble = ensemble(1);
+    ensemble.start().unwrap();
+    let quorate = |program: &Path, zone: &str, words: &str| {
+        let mut command = isolated(program);
+        command.env("QUORATE_SERVER", ensemble.connect_string());
+        command.env("TZ", zone).args(words.split(' '));
+        run(command, "", Duration::from_secs(60)).unwrap()
+    };
+    // `--every` is newer than the first releases.
+    if !quorate(&old, "UTC", "lock --help")
+        .stdout
+        .contains("--every")
+    {
+        return;
+    }
+    // The test must not span the start of an hour, at which some zone begins a new day.
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let seconds_left = 3600 - now.as_secs() % 3600;
+    if seconds_left < 60 {
+        std::thread::sleep(Duration::from_secs(seconds_left));
+    }
+    // Yesterday and tomorrow.
+    for (zone, every) in [("AAA24", "1d"), ("AAA-24", "1d"), ("AAA24", "1month")] {
+        let attempt = |program: &Path, job: &str, command: &str| {
+            let words = format!("lock /{job}{zone}{every} --every {every} -- {command}");
+            let done = quorate(program, zone, &words);
+            (done.code, done.stdout.trim().to_owned())
+        };
+        let has_zone = |job: &str| {
+            let record = quorate(&new, zone, &format!("get /{job}{zone}{every}")).stdout;
+            serde_json::from_str::<Value>(&record).unwrap()["zone"] == zone
+        };
+        let (ran, skipped) = ((Some(0), "ran".to_owned()), (Some(0), String::new()));
+        for (job, first, second) in [("old", &old, &new), ("new", &new, &old)] {
+            assert_eq!(attempt(first, job, "echo ran"), ran, "{job} {zone} {every}");
+            for host in [second, first] {
+                assert_eq!(
+                    attempt(host, job, "echo ran"),
+                    skipped,
+                    "{job} {zone} {every}"
+                );
+            }
+        }
+        assert!(has_zone("new") && !has_zone("old"));
+
+        assert_eq!(attempt(&new, "retried", "false").0, Some(1));
+        assert_eq!(attempt(&old, "retried", "echo ran"), ran, "{zone} {every}");
+        assert_eq!(
+            attempt(&new, "retried", "echo ran"),
+            skipped,
+            "{zone} {every}"
+        );
+    }
+}
