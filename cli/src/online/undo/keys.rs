@@ -1,11 +1,9 @@
-//! Restores a key prefix through the etcd API. A restored key has its old value and lease, and a new revision and version.
+//! Restores a key prefix through the etcd API. A restored key has its old value, and a new revision and version.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_etcd::wire::{
-    KeyValue, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
-};
+use quorate_etcd::wire::{KeyValue, RangeRequest, RangeResponse};
 use quorate_server::internal::queue_of;
 use quorate_server::locks::{ETCD_PREFIX, KUBERNETES_LEASES};
 use quorate_server::repair::history::Excerpt;
@@ -142,8 +140,6 @@ impl Prefix {
             .filter(|(_, is_equal)| !is_equal)
             .map(|(old, _)| (old, live.remove(&old.key)));
         let differing: Vec<_> = differing.collect();
-        let leases = differing.iter().map(|(old, _)| old.lease);
-        let expired = self.expired(leases.collect()).await?;
         let mut decided = Vec::new();
         for (old, now) in differing {
             let write = Write {
@@ -153,7 +149,7 @@ impl Prefix {
                 mod_revision: now.as_ref().map_or(0, |now| now.mod_revision),
                 live_bytes: now.as_ref().map_or(0, |now| now.bytes),
             };
-            let verdict = self.verdict(old, now.as_ref(), expired.contains(&old.lease));
+            let verdict = self.verdict(old, now.as_ref());
             decided.push((verdict, write));
         }
         for (key, now) in live {
@@ -201,12 +197,7 @@ impl Prefix {
         Ok(steps)
     }
 
-    fn verdict(
-        &self,
-        old: &Old,
-        now: Option<&Current>,
-        is_expired: bool,
-    ) -> (Action, &'static str) {
+    fn verdict(&self, old: &Old, now: Option<&Current>) -> (Action, &'static str) {
         match now {
             _ if is_lock(&old.key, old.lease) => (
                 Action::Skip,
@@ -215,27 +206,15 @@ impl Prefix {
             Some(now) if now.lease != 0 && now.lease != old.lease => {
                 (Action::Conflict, "it has another lease now")
             }
-            _ if is_expired => (
+            // Any leased key can be a lock that its client has released, while it keeps the lease alive.
+            _ if old.lease != now.map_or(0, |now| now.lease) => (
                 Action::Skip,
-                "its lease has ended: only its client can put it again",
+                "it belonged to a lease: only its client can put it again",
             ),
             None => (Action::Create, ""),
             Some(_) if self.overwrite => (Action::Overwrite, ""),
             Some(_) => (Action::Conflict, CHANGED),
         }
-    }
-
-    async fn expired(&self, leases: BTreeSet<i64>) -> Result<BTreeSet<i64>, Failure> {
-        let mut expired = BTreeSet::new();
-        for id in leases.into_iter().filter(|id| *id != 0) {
-            let request = LeaseTimeToLiveRequest { id, keys: false };
-            let call = self
-                .etcd
-                .call("/etcdserverpb.Lease/LeaseTimeToLive", &request);
-            let lease: LeaseTimeToLiveResponse = call.await?;
-            expired.extend(Some(id).filter(|_| lease.ttl < 0));
-        }
-        Ok(expired)
     }
 
     pub(super) async fn apply(

@@ -288,7 +288,7 @@ impl Round {
                     let lease = *self.leases.choose(&mut self.random).unwrap();
                     self.put(&path, VALUE.to_vec(), lease).await;
                 }
-                0 | 1 if self.has_keys => self.put(&path, VALUE.to_vec(), self.leases[0]).await,
+                0 | 1 if self.has_keys => self.put(&path, VALUE.to_vec(), 0).await,
                 0 if has_owners => drop(self.client.create(&path, VALUE).ephemeral().await),
                 2 => {
                     let largest = self.largest(&path);
@@ -660,6 +660,22 @@ async fn a_concurrent_write_of_the_largest_size_survives_whichever_write_it_prec
         )
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_leader_key_stays_deleted_although_its_lease_is_alive() {
+    play(StdRng::seed_from_u64(1), (true, true), async |round, _| {
+        let top = round.top();
+        round.put(top, VALUE.to_vec(), round.leases[0]).await;
+        round.client.ensure_path("/mark").await.unwrap();
+        let zxid = round.client.set("/mark", b"").await.unwrap().mzxid.0;
+        round.delete(top).await;
+        let moment = format!("--before {zxid:#x} --overwrite");
+        let (output, _) = round.undo(&moment, Disturbance::None).await;
+        said(&output, 7);
+        assert!(!round.read().await.contains_key(top));
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
