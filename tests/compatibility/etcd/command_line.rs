@@ -134,6 +134,9 @@ fn an_import_that_is_begun_again_ends_with_the_keys_revisions_and_leases_of_etcd
     }
     etcd.put("large", &"x".repeat(1_000_000));
     let words = format!("import --from-etcd http://{}", etcd.address);
+    let undecided = command(ours, &words).output().unwrap();
+    assert_eq!(undecided.status.code(), Some(2));
+    let words = format!("{words} --leave-etcd-running");
     let import = |log: &str| {
         let import = Process::start(
             "import",

@@ -22,14 +22,14 @@ use crate::shared::lines::{LineError, Reader};
 #[command(after_help = "Examples:\n  \
     quorate import tree.jsonl /srv/copy\n  \
     quorate import app.jsonl --server zk1:2181 --path /restored\n  \
-    quorate import --from-etcd http://etcd1:2379 --endpoint http://zk1:2379\n\n\
+    quorate import --from-etcd http://etcd1:2379 --endpoint http://zk1:2379 --stop-etcd ./stop-all-members\n\n\
     FILE is the output of 'quorate export --format jsonl'. Ephemeral znodes are skipped, because their sessions do \
     not exist in the target.\n\n\
     Importing into an empty data directory preserves data, ACLs, every stat field and sequence counters. Importing \
     into a running ensemble preserves data, ACLs, znode types and the sequence counters of queues, skips /zookeeper, and is safe to repeat. Without \
     DIR, the target is the ensemble given by --server, QUORATE_SERVER or the context.\n\n\
     --from-etcd copies keys with their revisions and leases, then replicates changes until you press Ctrl-C, which \
-    completes the import. Stop the etcd clients before you press Ctrl-C, or use --stop-etcd. This mode uses the exit codes of 'quorate \
+    completes the import. It needs either --stop-etcd or --leave-etcd-running. This mode uses the exit codes of 'quorate \
     kv'.\n\n\
     Exit codes:\n  \
     0  success\n  \
@@ -60,6 +60,9 @@ pub(crate) struct Import {
         conflicts_with = "FILE"
     )]
     stop_etcd: Option<String>,
+    /// With --from-etcd, never block or stop etcd: stop its clients before Ctrl-C, because Quorate lacks whatever etcd accepts later
+    #[arg(long, requires = "from_etcd", conflicts_with_all = ["FILE", "stop_etcd"])]
+    leave_etcd_running: bool,
     /// Empty data directory to import into, or the zoo.cfg that names it
     #[arg(id = "DIR")]
     dir: Option<PathBuf>,
@@ -85,6 +88,10 @@ pub(crate) struct Import {
 /// `matches` say where the servers are.
 pub(crate) fn run(given: &Import, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(path) = &given.file else {
+        if given.stop_etcd.is_none() && !given.leave_etcd_running {
+            bail!(Usage: "nothing was imported, because etcd would keep acknowledging writes that Quorate lacks: pass --stop-etcd \
+                COMMAND to block and stop etcd at the switch, or --leave-etcd-running if you stop its clients yourself or only want a copy");
+        }
         let from = given.from_etcd.as_deref().unwrap_or_default();
         return with_session(matches, async |cli| {
             let (to, stop) = (given.endpoint.as_deref(), given.stop_etcd.as_deref());

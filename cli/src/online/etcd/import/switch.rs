@@ -33,7 +33,7 @@ impl Copy {
         self.leases.clear();
         self.read_leases().await?;
         if self.newest().await? != last {
-            bail!(Conflict: "etcd has accepted a write despite its CORRUPT alarm: stop its clients, and omit --stop-etcd");
+            bail!(Conflict: "etcd has accepted a write despite its CORRUPT alarm: stop its clients, and pass --leave-etcd-running instead of --stop-etcd");
         }
         self.stop_source().await?;
         // From here on Quorate may serve, and etcd has to stay blocked.
