@@ -127,6 +127,13 @@ impl State {
         }
     }
 
+    /// Marks all etcd leases as [retired](crate::kv::Lease::is_retired), for a new history that may lack writes.
+    pub fn retire_leases(&mut self) {
+        if let Some(kv) = &mut self.kv {
+            kv.retire_leases();
+        }
+    }
+
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.get(id)
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::value_parser;
 use quorate_protocol::Zxid;
-use quorate_server::clock::SystemClock;
+use quorate_server::clock::{Clock as _, SystemClock};
 use quorate_server::founding::{Holdings, LeftOut, Legacy, OnUndecodable, RenewError, Renewed};
 use quorate_server::random::SystemRandomness;
 use quorate_server::storage::DataDir;
@@ -25,8 +25,8 @@ use crate::{Exit, Failure};
     quorate recover zoo.cfg --dry-run\n  \
     quorate recover /var/lib/quorate\n\n\
     Use this command only when the remaining servers can no longer form a quorum, or when a single backup is all that \
-    is left. Choose the server with the highest zxid: writes that it lacks are lost. All of its data is kept, \
-    including sessions and ephemeral znodes. The new ensemble has a new ID, the members that its first start lists, and zxids \
+    is left. Choose the server with the highest zxid: writes that it lacks are lost. A lost write may have taken a lock, so \
+    sessions expire, with their ephemeral znodes, and etcd leases can no longer be renewed. The new ensemble has a new ID, the members that its first start lists, and zxids \
     higher than any that clients have seen. The old files are set aside in the same directory and never deleted.\n\n\
     Afterwards, empty the other servers and start all servers with their usual server.N lines. To verify the data first, \
     start this server with only its own line. --format json never prompts, so it requires --yes or --dry-run.\n\n\
@@ -47,6 +47,9 @@ pub(crate) struct Recover {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
+    /// Keep sessions open and etcd leases renewable; safe only if this server has every acknowledged write
+    #[arg(long)]
+    keep_sessions: bool,
     /// Recover even though ZooKeeper has newer data, which is then left out
     #[arg(long)]
     ignore_zookeeper_data: bool,
@@ -133,12 +136,20 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     }
     let (clock, randomness) = (SystemClock::new(), SystemRandomness);
     let terms = places.terms(&clock, &randomness, server);
+    if !given.keep_sessions {
+        legacy.end_sessions(clock.wall_ms(), false);
+    }
     // First: after a crash in between, ZooKeeper's files would otherwise replace the recovered data.
     files::ignore_zookeeper(&places)?;
     let renewed = legacy.renew(&mut data_dir, &terms).map_err(refuse)?;
     print::out(|out| match is_json {
         true => print_json(&found, Some(&renewed), out),
-        false => print_renewed(&renewed, &places, out),
+        false => {
+            if !given.keep_sessions {
+                holdings::print_ended(&found.holdings, false, out)?;
+            }
+            print_renewed(&renewed, &places, out)
+        }
     })
 }
 

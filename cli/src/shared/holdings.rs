@@ -123,3 +123,21 @@ pub(crate) fn parse_min_zxid(text: &str) -> Result<i64, &'static str> {
     let valid = parsed.ok().filter(|it| (0..1 << 54).contains(it));
     valid.ok_or("expected a number below 2^54, in decimal or with 0x")
 }
+
+/// Reports what a restore or a recovery has done with the sessions and leases in `found`.
+pub(crate) fn print_ended(
+    found: &Holdings,
+    has_revoked_leases: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    if found.sessions > 0 {
+        say!(out: "these sessions were expired and their ephemeral znodes deleted");
+    }
+    if found.store.is_some_and(|store| store.leases > 0) {
+        say!(out: "{}", match has_revoked_leases {
+            true => "these leases were revoked and their keys deleted",
+            false => "these leases cannot be renewed: each expires after its TTL, with its keys",
+        });
+    }
+    Ok(())
+}

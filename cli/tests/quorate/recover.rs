@@ -65,7 +65,10 @@ fn an_ensemble_that_was_recovered_has_all_there_was_and_goes_on_with_its_session
     assert_names(&refused, &["--yes"]);
     assert!(files(&server.data()) == old);
 
-    let done = recover(&server.config(), &["--yes", "--format", "json"]);
+    let done = recover(
+        &server.config(),
+        &["--yes", "--keep-sessions", "--format", "json"],
+    );
     let done: Value = serde_json::from_str(&said(&done, 0)).expect("JSON");
     assert_eq!(done["found"]["sessions"], 1);
     assert_eq!(done["found"]["end"]["kind"], "whole");
@@ -96,6 +99,25 @@ fn an_ensemble_that_was_recovered_has_all_there_was_and_goes_on_with_its_session
         let client = server.client().await;
         client.get("/a/d").await.expect("it is there");
         client.close().await;
+    });
+}
+
+#[test]
+fn a_recovery_expires_the_sessions_because_their_locks_may_be_lost() {
+    let folder = TempDir::new().expect("a folder");
+    let mut server = Lone::new(folder.path());
+    server.start();
+    let (ticket, _) = wait(work(&server));
+    server.stop();
+    said(&recover(&server.data(), &["--yes"]), 0);
+    server.start();
+    wait(async {
+        let client = server.client().await;
+        client.get("/a/b").await.expect("it is there");
+        client.get("/a/member").await.expect_err("it is gone");
+        client.close().await;
+        let old = Client::builder(&server.address()).ticket(ticket);
+        assert!(old.connect().await.is_err());
     });
 }
 

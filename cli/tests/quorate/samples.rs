@@ -126,7 +126,7 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
             );
             if is_recovered {
                 let done = isolated(env!("CARGO_BIN_EXE_quorate"))
-                    .args(["recover", "--yes"])
+                    .args(["recover", "--yes", "--keep-sessions"])
                     .arg(server.data())
                     .status();
                 assert!(done.expect("the binary runs").success());

@@ -3,7 +3,7 @@
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
 use quorate_server::serving::kv::KvError;
-use quorate_state::kv::{Access, Answer, Done, Error, Request};
+use quorate_state::kv::{Access, Answer, Done, Error, Lease, Request};
 use tonic::Status;
 
 use crate::call::{Call, Streams};
@@ -50,17 +50,36 @@ pub(super) async fn keep_alive(
 }
 
 async fn renew(call: &Call, id: i64) -> Result<LeaseResponse, Status> {
-    match call
-        .try_write(call.admit_write(Request::Renew { id }).await?)
-        .await
-    {
-        Ok(answer) => Ok(renewed(call, &answer)),
-        Err(KvError::Refused(Error::LeaseNotFound)) => {
-            let header = call.header(call.look(|store| Ok(store.revision()))?);
-            Ok(LeaseResponse { header, id, ttl: 0 })
+    let write = call.admit_write(Request::Renew { id }).await?;
+    if !is_retired(call, id).await? {
+        match call.try_write(write).await {
+            Ok(answer) => return Ok(renewed(call, &answer)),
+            Err(KvError::Refused(Error::LeaseNotFound)) => {}
+            Err(error) => return Err(failed(error)),
         }
-        Err(error) => Err(failed(error)),
     }
+    let header = call.header(call.look(|store| Ok(store.revision()))?);
+    Ok(LeaseResponse { header, id, ttl: 0 })
+}
+
+/// Every server has the retired leases from its first snapshot on, so only a positive result can be outdated.
+async fn is_retired(call: &Call, id: i64) -> Result<bool, Status> {
+    let look = || {
+        call.look(
+            |store| match store.leases().get(&id).is_some_and(Lease::is_retired) {
+                true => store
+                    .check_lease(&call.caller, id, Access::Write)
+                    .map(|()| true),
+                false => Ok(false),
+            },
+        )
+    };
+    if matches!(look(), Ok(false)) {
+        return Ok(false);
+    }
+    // The ID may have been revoked and granted again through another server.
+    call.catch_up().await?;
+    look()
 }
 
 fn renewed(call: &Call, answer: &Answer) -> LeaseResponse {

@@ -1,7 +1,7 @@
 //! Recognizes locks and elections among etcd's keys: queues of `NAME/LEASE` keys, single leased keys such as Patroni's
 //! `leader`, and Kubernetes Lease objects.
 
-use quorate_state::kv::{Keys, Pair, Store};
+use quorate_state::kv::Pair;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -77,13 +77,6 @@ pub(super) fn may_contend(key: &[u8]) -> bool {
             || is_kubernetes_election(key)
     };
     name_and_lease(key).is_some() || str::from_utf8(key).is_ok_and(is_lock)
-}
-
-/// Returns true if a key of this lease holds a lock or waits for one.
-pub(crate) fn has_lock(store: &Store, lease: i64) -> bool {
-    let keys = store.keys_of(lease).filter(|key| may_contend(key));
-    let mut pairs = keys.flat_map(|key| store.pairs(&Keys::one(key.clone())));
-    pairs.any(|pair| contender_of(&pair, 0).is_some())
 }
 
 /// Returns the lock and the contender that a pair represents.

@@ -18,7 +18,6 @@ mod tracker;
 pub(crate) use self::file::HistoryFile;
 pub use self::history::{Cause, Tenure};
 pub(crate) use self::history::{TENURES_LISTED_MAX, merged};
-pub(crate) use self::keys::has_lock;
 pub use self::keys::{ETCD_PREFIX, KUBERNETES_LEASES, name_and_lease};
 pub use self::layout::{Contender, Lock, Penalty, Record, Revocation};
 pub use self::names::{KAZOO_GATE_SUFFIX, Kind, is_companion, lock_of};

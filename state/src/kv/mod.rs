@@ -87,6 +87,18 @@ pub struct Lease {
     pub renewed_at: Zxid,
 }
 
+/// The `renewed_at` of a lease that must not be kept alive. No command has this zxid, and every release stores it.
+const RETIRED: Zxid = Zxid(-1);
+
+impl Lease {
+    /// Returns true if a restore or a recovery may have lost keys of this lease. It then expires after its TTL, which tells its client.
+    ///
+    /// Servers refuse such a keep-alive before they propose it. Applying one still succeeds, as in every release.
+    pub fn is_retired(&self) -> bool {
+        self.renewed_at == RETIRED
+    }
+}
+
 /// What is small, and seldom changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Settings {
@@ -306,6 +318,12 @@ impl Store {
             settings.urls.clear();
             settings.secret = secret;
         });
+    }
+
+    pub(crate) fn retire_leases(&mut self) {
+        for (id, lease) in self.leases.clone() {
+            self.renew(RETIRED, id, lease.ttl_s);
+        }
     }
 
     pub(crate) fn digest(&self) -> u64 {

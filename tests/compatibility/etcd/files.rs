@@ -233,7 +233,10 @@ fn a_snapshot_restored_as_a_backup_keeps_its_keys_and_skips_revisions() {
     assert!(revision(&now) > saved + 1_000_000);
     assert_has(&all_keys(&root, saved).to_string(), "compacted");
     let leases = root.succeed("lease/leases", &json!({}));
-    assert_eq!(leases["leases"], json!([{ "ID": "7" }]));
+    assert_eq!(leases["leases"], json!([{ "ID": "7" }, { "ID": "8" }]));
+    let renewed = root.call("lease/keepalive", &json!({ "ID": 7 }));
+    assert_eq!(renewed["result"]["ID"], "7");
+    assert!(renewed["result"]["TTL"].is_null(), "{renewed}");
 }
 
 #[test]

@@ -284,8 +284,7 @@ fn members_are_listed_where_clients_reach_them_and_a_token_of_one_counts_at_anot
 }
 
 #[test]
-fn a_restored_backup_has_the_keys_the_leases_of_no_lock_and_no_revision_that_was_given_out_before()
-{
+fn a_restored_backup_has_the_keys_no_renewable_lease_and_no_revision_that_was_given_out_before() {
     let mut ensemble = started(ensemble(1));
     let one = Gateway::of(&ensemble, 1);
     one.put("kept", "1");
@@ -328,18 +327,55 @@ fn a_restored_backup_has_the_keys_the_leases_of_no_lock_and_no_revision_that_was
         &json!({ "key": base64("\0"), "range_end": base64("\0") }),
     );
     assert_eq!(
-        (&all["count"], &all["kvs"][1]["key"]),
-        (&json!("2"), &json!(base64("kept")))
+        (&all["count"], &all["kvs"][2]["key"]),
+        (&json!("3"), &json!(base64("kept")))
     );
-    // The first holds a lock, and the third may have taken one after the backup.
+    // Each may have taken a lock after the backup.
     let lives =
         |id: i64| one.call("lease/keepalive", &json!({ "ID": id }))["result"]["TTL"] == "600";
-    assert_eq!([1, 2, 3].map(lives), [false, true, false]);
+    assert_eq!([1, 2, 3].map(lives), [false; 3]);
     assert!((seen + 1..10_i64.pow(14)).contains(&revision(&all)));
     let ended = one
         .watch(&json!({ "key": base64("lost"), "start_revision": seen + 1 }))
         .next();
     assert_eq!(number(&ended["compact_revision"]), revision(&all));
+}
+
+#[test]
+fn a_recovered_lease_expires_despite_keep_alives_unless_sessions_are_kept() {
+    let mut ensemble = started(ensemble(1));
+    let one = Gateway::of(&ensemble, 1);
+    let grant = |id: i64, ttl: i64| {
+        one.succeed("lease/grant", &json!({ "ID": id, "TTL": ttl }));
+        one.succeed(
+            "kv/put",
+            &json!({ "key": base64(id.to_string()), "lease": id }),
+        );
+    };
+    let is_renewed =
+        |id: i64| number(&one.call("lease/keepalive", &json!({ "ID": id }))["result"]["TTL"]) > 0;
+    let has_key = |id: i64| {
+        one.succeed("kv/range", &json!({ "key": base64(id.to_string()) }))["count"] == "1"
+    };
+    let mut recover = |flags: &[&str]| {
+        ensemble.stop(1).unwrap();
+        assert!(ensemble.quorate(1, "recover", flags).unwrap().success);
+        ensemble.start().unwrap();
+        one.until_healthy();
+    };
+    grant(1, 600);
+    recover(&["--yes", "--keep-sessions"]);
+    assert!(is_renewed(1));
+
+    grant(2, 5);
+    recover(&["--yes"]);
+    assert!(!is_renewed(1) && has_key(1));
+    until(|| {
+        assert!(!is_renewed(2));
+        (!has_key(2)).then_some(()).ok_or("the lease is alive")
+    });
+    grant(2, 600);
+    assert!(is_renewed(2));
 }
 
 #[test]

@@ -35,8 +35,8 @@ const ASSUMED_AGE_MS: i64 = 86_400_000;
     quorate snapshot restore etcd-snapshot.db zoo.cfg --keep-revisions\n\n\
     The restored ensemble has a new ID, the members that its first start lists, and zxids higher than any that clients have \
     seen. Sessions are expired and their ephemeral znodes deleted, because clients may have seen state that is newer \
-    than the backup. Clients are notified of the expiry and must open new sessions. Leases of the etcd API are kept, except \
-    those that have no keys or a lock's key.\n\n\
+    than the backup. Clients are notified of the expiry and must open new sessions. Leases of the etcd API cannot be renewed, \
+    and keep their keys until their TTL has passed.\n\n\
     FILE can also be a snapshot from `etcdctl snapshot save`. Its revisions jump ahead and its history is compacted, as for \
     any backup, unless you pass --keep-revisions.\n\n\
     Stop all servers of the old ensemble first. Restore the same backup on every server, or on one and empty the others, and \
@@ -57,12 +57,12 @@ pub(crate) struct Restore {
     /// Server ID to assign [default: from myid or zoo.cfg, otherwise from the backup]
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(0..=254))]
     server_id: Option<u8>,
-    /// Keep sessions open; safe only if nothing was written after the backup
+    /// Keep sessions open and etcd leases renewable; safe only if nothing was written after the backup
     #[arg(long, conflicts_with_all = ["at", "before"])]
     keep_sessions: bool,
     #[command(flatten)]
     when: past::When,
-    /// Revoke all etcd leases, and not only those that have no keys or a lock's key
+    /// Revoke all etcd leases immediately, instead of letting them expire
     #[arg(long, conflicts_with = "keep_sessions")]
     end_leases: bool,
     /// Continue the etcd API above this revision, if clients have seen one that the backup's age does not explain
@@ -275,18 +275,8 @@ fn print_restored(
         }
         None => holdings::print_contents(found, out)?,
     }
-    if !given.keep_sessions && found.sessions > 0 {
-        say!(out: "these sessions were expired and their ephemeral znodes deleted");
-    }
-    if !given.keep_sessions
-        && !given.keep_revisions
-        && found.store.is_some_and(|store| store.leases > 0)
-    {
-        say!(out: "{}", match given.end_leases {
-            true => "these leases were revoked and their keys deleted",
-            false => "leases without keys or with a lock's key were revoked; the others are kept, so restart clients that take \
-                locks with a lease that has other keys too",
-        });
+    if !given.keep_sessions && !given.keep_revisions {
+        holdings::print_ended(found, given.end_leases, out)?;
     }
     holdings::print_begun(restored.identity, restored.first_zxid, out)?;
     if is_from_etcd {

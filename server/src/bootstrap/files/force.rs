@@ -74,9 +74,10 @@ pub fn is_prepared(folders: &Folders) -> Result<bool, StorageError> {
 /// [`RenewError`].
 pub fn force_new_ensemble(dir: &mut DataDir, terms: &Terms<'_>) -> Result<bool, RenewError> {
     if dir.identity().is_some() {
-        let legacy = Legacy::of(dir)?;
+        let mut legacy = Legacy::of(dir)?;
         let has_peers = legacy.members().nodes().nth(1).is_some();
         if has_peers {
+            legacy.end_sessions(terms.clock.wall_ms(), false);
             legacy.renew(dir, terms)?;
         }
         return Ok(has_peers);

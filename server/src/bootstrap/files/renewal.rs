@@ -1,8 +1,8 @@
 //! Makes a new ensemble of one server from the contents of a data directory.
 //!
 //! This is for operators who have lost a majority for good or have only one backup. All entries go
-//! into the new history, committed or not, as clients may have been told of them. Sessions go on,
-//! with their ephemerals, and the new leader expires those that nobody resumes. What could mix the
+//! into the new history, committed or not, as clients may have been told of them. Sessions and leases
+//! continue, unless the caller has [ended](Legacy::end_sessions) them. What could mix the
 //! two histories does not go on: the ensemble's id, its other members, and its zxids.
 
 mod export;

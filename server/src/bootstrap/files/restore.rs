@@ -4,7 +4,7 @@
 //! they hold in it, and their watches know nothing of the way back. So all sessions end, unless nothing was
 //! written after the backup: clients are told that theirs has expired, and begin anew. For that, as for
 //! anything else, they have to be let in, so zxids go on above all that they can have seen. For the same reason,
-//! the etcd leases that may belong to a lock are revoked. The others stay, with their keys, as they do in etcd.
+//! etcd leases cannot be renewed: each expires after its TTL, with its keys.
 
 use std::path::{Path, PathBuf};
 
@@ -51,7 +51,7 @@ pub enum RestoreError {
 /// What becomes of the sessions in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sessions {
-    /// They end, with their ephemerals.
+    /// They end, with their ephemerals, and leases cannot be renewed.
     End,
     /// They go on, as nothing was written after the backup.
     GoOn,
@@ -102,7 +102,7 @@ pub struct Continuation {
     pub revision_min: i64,
     /// Zxids, and therefore fencing tokens, continue above this one.
     pub zxid_min: i64,
-    /// With [`Sessions::End`], revoke all leases, and not only those that may belong to a lock.
+    /// With [`Sessions::End`], revoke all leases immediately, instead of letting them expire.
     pub ends_all_leases: bool,
 }
 

@@ -13,7 +13,6 @@ use crate::bootstrap::files::readable_log::read_log;
 use crate::bootstrap::files::source::backup_id;
 use crate::bootstrap::files::undecodable::{LeftOut, OnUndecodable, leave_out};
 use crate::bootstrap::rules::origin::{Kind, Source};
-use crate::locks;
 use crate::raft::log_store::{to_entry_id, to_log_id};
 use crate::raft::snapshot_io;
 use crate::raft::types::{LogId, Membership, StoredMembership};
@@ -296,10 +295,10 @@ impl Legacy {
         self.state
     }
 
-    /// Ends all sessions and deletes their ephemerals, as if they had expired. Unless `ends_all_leases`, it revokes only
-    /// the leases that may belong to a lock: those with a lock's key, and those without keys, whose clients may have taken a
-    /// lock since.
-    pub(crate) fn end_sessions(&mut self, time_ms: i64, ends_all_leases: bool) {
+    /// Ends all sessions and deletes their ephemerals, as if they had expired. Any lease may have lost a key, so none can be renewed.
+    /// They keep their keys until their TTL has passed, unless `ends_all_leases` revokes them.
+    pub fn end_sessions(&mut self, time_ms: i64, ends_all_leases: bool) {
+        self.state.retire_leases();
         let sessions = self
             .state
             .sessions()
@@ -308,14 +307,8 @@ impl Legacy {
                 attached_at: open.attached_at,
                 next_sequence: None,
             });
-        let leases = self.state.kv().into_iter().flat_map(|store| {
-            let is_due = move |id: &&i64| {
-                ends_all_leases
-                    || store.keys_of(**id).next().is_none()
-                    || locks::has_lock(store, **id)
-            };
-            store.leases().keys().filter(is_due)
-        });
+        let store = self.state.kv().filter(|_| ends_all_leases);
+        let leases = store.into_iter().flat_map(|store| store.leases().keys());
         let leases =
             leases.map(|id| Action::Kv(kv::Command::of_server(kv::Request::Revoke { id: *id })));
         for action in sessions.chain(leases).collect::<Vec<_>>() {
