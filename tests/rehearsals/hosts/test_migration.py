@@ -150,6 +150,13 @@ def test_a_lock_survives_the_migration(ensemble):
     assert "-quorate-" in ensemble.servers[0].run(section(MIGRATE, "Switch to Quorate").block("status"))
 
 
+def test_apt_refuses_to_remove_zookeeper_while_its_directory_has_the_data(ensemble):
+    host = ensemble.servers[0]
+    for verb in ["remove", "purge"]:
+        assert DATA in host.run(f"! sudo apt-get --yes {verb} zookeeper zookeeperd 2>&1")
+    host.run(f"sudo test -f {DATA}/identity -a -f {DATA}/myid")
+
+
 def test_a_lock_survives_a_rollback(ensemble):
     with ensemble.holding_a_lock(LONG_SESSION_SECONDS):
         roll_back(ensemble)
