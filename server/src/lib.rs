@@ -84,6 +84,9 @@ pub mod metrics {
 pub mod internal {
     pub use crate::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
     pub use crate::bootstrap::files::zookeeper::note_exported;
+    pub use crate::bootstrap::files::zookeeper_fence::{
+        UNFINISHED_EXPORT, move_zookeeper_files, name_for_old_files,
+    };
     pub use crate::compat::configured::{check_access, required_tls_files};
     #[cfg(feature = "fuzzing")]
     pub use crate::config::lookup::disable_name_lookups;

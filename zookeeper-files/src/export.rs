@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
@@ -11,8 +12,8 @@ use quorate_state::{AclId, StateView, StoredZnode, ZnodeKind};
 use serde::Serialize;
 use simd_adler32::Adler32;
 
-use crate::epochs::{ACCEPTED, CURRENT, epoch_of};
-use crate::folders::SUBFOLDER;
+use crate::epochs::{self, ACCEPTED, CURRENT, epoch_of};
+use crate::folders::{Files, Folders, SUBFOLDER};
 use crate::owner::owner_of;
 use crate::records::{ENDS_FIRST, FileHeader, StoredStat, VERSION, ZnodeEntry};
 
@@ -86,20 +87,6 @@ pub fn export(
     folder: &Path,
     progress: &dyn Fn(u64, u64),
 ) -> Result<Exported, ExportError> {
-    export_above(state, folder, Zxid::ZERO, progress)
-}
-
-/// Like [`export`]. An ensemble whose first quorum includes this server also continues above `used`.
-///
-/// # Errors
-///
-/// As [`export`].
-pub fn export_above(
-    state: &StateView,
-    folder: &Path,
-    used: Zxid,
-    progress: &dyn Fn(u64, u64),
-) -> Result<Exported, ExportError> {
     let folder = folder.join(SUBFOLDER);
     fs::create_dir_all(&folder).map_err(failed(&folder))?;
     if fs::read_dir(&folder)
@@ -115,11 +102,11 @@ pub fn export_above(
     let result = write(state, Some((ENDS_FIRST, 1)), &unfinished, progress);
     let exported = result.and_then(|(out, figures)| {
         out.finish()?;
-        for (name, zxid) in [(CURRENT, last_zxid), (ACCEPTED, last_zxid.max(used))] {
+        for name in [CURRENT, ACCEPTED] {
             let file = folder.join(name);
             let write = || {
                 let mut out = File::create_new(&file)?;
-                write!(out, "{}", epoch_of(zxid))?;
+                write!(out, "{}", epoch_of(last_zxid))?;
                 out.sync_all()
             };
             write().map_err(failed(&file))?;
@@ -135,6 +122,32 @@ pub fn export_above(
         let _ = fs::remove_file(&unfinished);
     }
     exported
+}
+
+/// Returns true if the directories hold only what [`export`] wrote, with no sign that ZooKeeper has run on it.
+///
+/// A member of an ensemble raises its epoch. A standalone server rewrites the snapshot, since 3.6 with a digest at its end.
+pub fn is_unused_export(folders: &Folders) -> bool {
+    /// After the file's header and the number of sessions.
+    const FIRST_SESSION_AT: u64 = 20;
+    /// The path that ends the znodes, which only the checksum and the same path follow.
+    const LAST_PATH: [u8; 5] = *b"\0\0\0\x01/";
+    const LAST_PATH_FROM_END: u64 = 18;
+    let check = || {
+        let files = Files::find(folders).ok()?;
+        let ([snapshot], []) = (&files.snapshots[..], &files.logs[..]) else {
+            return None;
+        };
+        let file = File::open(&snapshot.path).ok()?;
+        let (mut session, mut path) = ([0; 8], [0; 5]);
+        file.read_exact_at(&mut session, FIRST_SESSION_AT).ok()?;
+        let path_at = snapshot.bytes.checked_sub(LAST_PATH_FROM_END)?;
+        file.read_exact_at(&mut path, path_at).ok()?;
+        let epochs = epochs::read(&files.folder, snapshot.zxid);
+        let has_new_epoch = epochs.is_ok_and(|(current, _)| current > epoch_of(snapshot.zxid));
+        Some(session == ENDS_FIRST.to_be_bytes() && path == LAST_PATH && !has_new_epoch)
+    };
+    check().unwrap_or(false)
 }
 
 /// Writes a snapshot to a new file, as ZooKeeper 3.9 sends it over HTTP, and takes it for `restore`: with the last
@@ -167,8 +180,11 @@ fn write<'a>(
     file: &'a Path,
     progress: &dyn Fn(u64, u64),
 ) -> Result<(Output<'a>, Exported), ExportError> {
+    let mut options = File::options();
+    // A snapshot has all data, whatever the ACLs are.
+    options.write(true).create_new(true).mode(0o640);
     let mut out = Output {
-        file: File::create_new(file).map_err(failed(file))?,
+        file: options.open(file).map_err(failed(file))?,
         path: file,
         buffer: BytesMut::with_capacity(BUFFER),
         checksum: Adler32::new(),

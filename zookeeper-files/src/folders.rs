@@ -12,6 +12,18 @@ use crate::error::LoadError;
 /// formats.
 pub const SUBFOLDER: &str = "version-2";
 
+/// The name of [`SUBFOLDER`] while a fence takes its place, so that ZooKeeper cannot start after a migration.
+pub const FENCED_SUBFOLDER: &str = "version-2-before-migration";
+
+/// Returns the directory with ZooKeeper's files in a `dataDir` or `dataLogDir`, whether or not that is fenced.
+pub fn subfolder(directory: &Path) -> PathBuf {
+    let usual = directory.join(SUBFOLDER);
+    match !usual.is_dir() && usual.symlink_metadata().is_ok() {
+        true => directory.join(FENCED_SUBFOLDER),
+        false => usual,
+    }
+}
+
 /// ZooKeeper's `dataDir` and `dataLogDir` as configured; the files are in `version-2` below each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folders {
@@ -53,8 +65,8 @@ pub(crate) struct Files {
 impl Files {
     /// Lists the files. Empty ones are left out: a server died before it wrote into them.
     pub(crate) fn find(folders: &Folders) -> Result<Self, LoadError> {
-        let folder = folders.data.join(SUBFOLDER);
-        let log_folder = folders.logs.join(SUBFOLDER);
+        let folder = subfolder(&folders.data);
+        let log_folder = subfolder(&folders.logs);
         let (mut snapshots, misplaced_logs) = list(&folder)?;
         let logs = if is_same(&folder, &log_folder) {
             misplaced_logs
@@ -82,7 +94,7 @@ impl Files {
     }
 }
 
-fn is_same(one: &Path, other: &Path) -> bool {
+pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
     one == other
         || matches!(
             (one.canonicalize(), other.canonicalize()),

@@ -31,13 +31,12 @@ mod records;
 mod snapshot;
 
 pub use error::LoadError;
-pub use export::{ExportError, Exported, export, export_for_restore};
-pub use folders::{Folders, SUBFOLDER};
+pub use export::{ExportError, Exported, export, export_for_restore, is_unused_export};
+pub use folders::{FENCED_SUBFOLDER, Folders, SUBFOLDER, subfolder};
 pub use load::{PassedOver, Restored, Summary, load, log_is_elsewhere, newest_file, summarize};
 
 /// The items that Quorate's own crates share. They have no stable API and may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::export::export_above;
     pub use crate::load::last_write_ms;
 }

@@ -7,7 +7,8 @@ use quorate_state::{BuildError, State, StateBuilder, StoredCreate};
 
 use crate::epochs::{self, epoch_of};
 use crate::error::LoadError;
-use crate::folders::{DataFile, Files, Folders, SUBFOLDER};
+use crate::export::is_unused_export;
+use crate::folders::{DataFile, Files, Folders, is_same, subfolder};
 use crate::log::Log;
 use crate::progress::Progress;
 use crate::records::{Change, TxnHeader, kind};
@@ -246,22 +247,22 @@ pub fn last_write_ms(folders: &Folders, zxid: Zxid) -> Result<Option<i64>, LoadE
     Ok(last.or(has_gap.then_some(i64::MAX)))
 }
 
-/// Whether the logs must be in another folder than this `dataLogDir`, as there are none: ZooKeeper has used `dataDir`,
-/// and never this one; or it has taken several snapshots, and what `is_used` came between them. One snapshot by itself
-/// may be a restored one, which never had a log.
+/// Returns true if ZooKeeper has used `dataDir`, and its logs may be in another directory, because `dataLogDir` has none.
+///
+/// Only two things explain that there is no log: an export on which ZooKeeper has not run, and a tree that is not `is_used` in a
+/// server whose separate `dataLogDir` ZooKeeper has initialised.
 ///
 /// # Errors
 ///
 /// [`LoadError`]: a folder cannot be read.
 pub fn log_is_elsewhere(folders: &Folders, is_used: bool) -> Result<bool, LoadError> {
     let files = Files::find(folders)?;
-    let zxids = || files.snapshots.iter().map(|snapshot| snapshot.zxid);
-    let (newest, oldest) = (zxids().next(), zxids().next_back());
-    let may_be_restored = newest == oldest && newest > Some(Zxid::ZERO);
-    if !files.folder.exists() || !files.logs.is_empty() || may_be_restored {
+    if !files.folder.is_dir() || !files.logs.is_empty() || is_unused_export(folders) {
         return Ok(false);
     }
-    Ok(!folders.logs.join(SUBFOLDER).exists() || newest != oldest && is_used)
+    let log_folder = subfolder(&folders.logs);
+    let is_unexplained = is_used || is_same(&files.folder, &log_folder);
+    Ok(!log_folder.is_dir() || !files.snapshots.is_empty() && is_unexplained)
 }
 
 fn last_of(file: &DataFile, progress: &Progress<'_>) -> Result<Option<Zxid>, LoadError> {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use quorate_server::config::{Config, ConfigError, ConfigWarning, FullConfig, Override};
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::replace;
-use quorate_zookeeper_files::{Folders, SUBFOLDER, log_is_elsewhere};
+use quorate_zookeeper_files::{Folders, log_is_elsewhere, subfolder};
 
 use super::maintenance::{self, Outcome};
 use super::serve::{self, Serve};
@@ -164,9 +164,13 @@ fn settings() -> Result<Vec<Override>, Failure> {
         DATA_DIR.0.to_owned(),
     )];
     let log_dir = folder(LOG_DIR);
-    if variable(LOG_DIR.0).is_some() || is_for_log(&log_dir, &data_dir) {
+    let key = match variable(LOG_DIR.0) {
+        Some(_) => Some("dataLogDir"),
+        None => key_for_log_dir(&log_dir, &data_dir, is_mounted(&log_dir, &mounts())),
+    };
+    if let Some(key) = key {
         settings.push(setting(
-            "dataLogDir",
+            key,
             &log_dir.to_string_lossy(),
             LOG_DIR.0.to_owned(),
         ));
@@ -228,22 +232,29 @@ fn addresses(settings: &[Override]) -> Vec<Override> {
     addresses
 }
 
-/// Whether the log belongs into the image's folder for it, and not beside the snapshots. People mount /data, and
-/// forget the other one: a new log would be gone with the container. So it is there only where somebody wants it to be,
-/// and where one is already, of this server or of the ZooKeeper before it, whose image has it nowhere else.
-fn is_for_log(log_dir: &Path, data_dir: &Path) -> bool {
-    for has_log in [DataDir::has_log, has_zookeepers_log] {
-        if has_log(log_dir) || has_log(data_dir) {
-            return has_log(log_dir);
-        }
+/// Returns the setting that names the image's log directory, if any.
+///
+/// Users often mount only /data, and a log in /datalog would then be deleted with the container. So a new log goes there only if it
+/// is a mounted volume. ZooKeeper's image always has its log there, which a migration reads in either case.
+fn key_for_log_dir(log_dir: &Path, data_dir: &Path, is_mounted: bool) -> Option<&'static str> {
+    if DataDir::has_log(log_dir) {
+        return Some("dataLogDir");
+    }
+    if has_zookeepers_log(data_dir) && !has_zookeepers_log(log_dir) {
+        return None;
+    }
+    if is_mounted && !DataDir::has_log(data_dir) {
+        return Some("dataLogDir");
     }
     let folders = Folders {
         data: data_dir.to_owned(),
         logs: log_dir.to_owned(),
     };
-    // The start refuses to go on without that, and says where it is looked for.
+    // Startup then refuses to migrate, and names this directory.
     let is_missing = || log_is_elsewhere(&folders, true).unwrap_or_default();
-    log_dir.join(SUBFOLDER).exists() || is_missing() || is_mounted(log_dir, &mounts())
+    let has_both = DataDir::has_log(data_dir) && has_zookeepers_log(data_dir);
+    (!has_both && (subfolder(log_dir).exists() || is_missing()))
+        .then_some("quorate.zookeeperLogDir")
 }
 
 /// What is mounted where, as this process sees it.
@@ -255,7 +266,7 @@ fn has_zookeepers_log(folder: &Path) -> bool {
     let is_log = |entry: io::Result<DirEntry>| {
         entry.is_ok_and(|entry| entry.file_name().to_string_lossy().starts_with("log."))
     };
-    fs::read_dir(folder.join(SUBFOLDER)).is_ok_and(|mut entries| entries.any(is_log))
+    fs::read_dir(subfolder(folder)).is_ok_and(|mut entries| entries.any(is_log))
 }
 
 /// Whether somebody has mounted a volume there. What a container gets by itself, as its image declares a volume, has
@@ -412,18 +423,18 @@ mod tests {
     fn a_log_is_gone_on_with_where_it_is() {
         let (data, log) = ("data", "log");
         let own = "0000000000000001.log";
+        let (both, theirs) = (Some("dataLogDir"), Some("quorate.zookeeperLogDir"));
+        // The setting without a mounted volume, and with one.
         for (files, expected) in [
-            (&[][..], false),
-            (&[(own, data)][..], false),
-            (&[(own, log)], true),
-            (&[(own, data), ("version-2/log.1", log)], false),
-            (&[(own, log), ("version-2/log.1", data)], true),
-            (&[("version-2/log.1", data)], false),
-            (&[("version-2/log.1", log)], true),
+            (&[][..], [None, both]),
+            (&[(own, data)][..], [None, None]),
+            (&[(own, log)], [both, both]),
+            (&[(own, data), ("version-2/log.1", log)], [theirs, theirs]),
+            (&[(own, log), ("version-2/log.1", data)], [both, both]),
+            (&[("version-2/log.1", data)], [None, None]),
+            (&[("version-2/log.1", log)], [theirs, both]),
             // ZooKeeper's image has its log in the other folder.
-            (&[("version-2/snapshot.0", data)], true),
-            // From a backup.
-            (&[("version-2/snapshot.1f", data)], false),
+            (&[("version-2/snapshot.0", data)], [theirs, both]),
         ] {
             let folder = tempfile::tempdir().expect("a folder");
             let path = |name: &str| folder.path().join(name);
@@ -432,7 +443,8 @@ mod tests {
                 fs::create_dir_all(file.parent().expect("a folder")).expect("it is made");
                 fs::write(file, "x").expect("a file");
             }
-            let found = is_for_log(&path("log"), &path("data"));
+            let found = [false, true]
+                .map(|is_mounted| key_for_log_dir(&path("log"), &path("data"), is_mounted));
             assert_eq!(found, expected, "{files:?}");
         }
     }

@@ -9,16 +9,15 @@ use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use quorate_protocol::Zxid;
-use quorate_server::config::Config;
+use quorate_server::clock::{Clock as _, SystemClock};
 use quorate_server::founding::{End, Legacy};
-use quorate_server::internal::{create_directories, note_exported};
+use quorate_server::internal::{
+    UNFINISHED_EXPORT, create_directories, move_zookeeper_files, name_for_old_files, note_exported,
+};
 use quorate_server::offline::Folders;
 use quorate_server::storage::file::sync_name;
-use quorate_state::State;
-use quorate_zookeeper_files::internal::export_above;
 use quorate_zookeeper_files::{Exported, SUBFOLDER, export};
 use rustix::process::geteuid;
 
@@ -28,9 +27,6 @@ use crate::shared::past::When;
 use crate::shared::users::name_of;
 use crate::{Exit, Failure};
 
-/// The new files, until they are complete.
-const UNFINISHED: &str = "zookeeper-export.tmp";
-
 /// Export a server's data for Apache ZooKeeper or as JSON Lines
 #[derive(clap::Args)]
 #[command(mut_arg("DIR", |dir| dir.help("Data directory, or the zoo.cfg that names it; with --format jsonl, also a \
@@ -39,7 +35,7 @@ const UNFINISHED: &str = "zookeeper-export.tmp";
     quorate export /var/lib/quorate --to /tmp/standalone-copy\n  \
     quorate export zoo.cfg --format jsonl --path /app | diff yesterday.jsonl -\n  \
     quorate export zoo.cfg --format jsonl --path etcd:/app/ --at '1h ago'\n\n\
-    To roll back to ZooKeeper, stop all servers, then export each server's data as root and without --to, which gives the new \
+    After a migration, ZooKeeper cannot start until you export. To roll back to it, stop all servers, then export each server's data as root and without --to, which gives the new \
     version-2 the owner of the previous one, or else of the directory. \
     Start ZooKeeper with the same zoo.cfg; clients resume their sessions. The previous contents of version-2 are kept \
     next to it. Running 'quorate serve zoo.cfg' later migrates the data again, including everything ZooKeeper has \
@@ -49,7 +45,7 @@ const UNFINISHED: &str = "zookeeper-export.tmp";
     Exit codes:\n  \
     0  success\n  \
     2  invalid arguments or configuration\n  \
-    3  the data files are unusable, or a server is using them\n  \
+    3  the data files are unusable, a server is using them, or a restored member has not run yet\n  \
     6  the moment is not retained")]
 pub(crate) struct Export {
     #[command(flatten)]
@@ -89,7 +85,8 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
             elsewhere, or export another server; to accept the loss, run `quorate recover` first");
     }
     let last = legacy.last_change();
-    let state = choose_state(legacy, &folders, &places, given.to.is_none())?;
+    refuse_unstarted_member(&legacy, &folders, &places)?;
+    let state = legacy.into_zookeeper_state();
     let keys = state
         .kv()
         .filter(|store| !store.is_unused())
@@ -109,11 +106,11 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
             (exported, Vec::new())
         }
         None => {
-            let unfinished = places.data.join(UNFINISHED);
+            let unfinished = places.data.join(UNFINISHED_EXPORT);
             forget(&unfinished)?;
             create_directories(&unfinished.join(SUBFOLDER), 0o777)
                 .map_err(|error| unmoved(&unfinished, &error))?;
-            let exported = export_above(&state, &unfinished, last, &|_, _| {});
+            let exported = export(&state, &unfinished, &|_, _| {});
             let exported = exported.map_err(|error| unusable(&error))?;
             // So that the next start finds out whether ZooKeeper has written. First, as ZooKeeper's files are old
             // until then.
@@ -139,33 +136,27 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     print::out(|out| print(&exported, &replaced, out))
 }
 
-/// Returns the state with the zxid that decides ZooKeeper's election, and warns if that zxid cannot be relied on.
-fn choose_state(
-    legacy: Legacy,
+/// No zxid ranks a restored backup both above the servers that it replaces and below those that have continued from it.
+fn refuse_unstarted_member(
+    legacy: &Legacy,
     folders: &Folders,
     places: &Places,
-    is_in_place: bool,
-) -> Result<State, Failure> {
-    let is_unstarted = legacy
-        .is_unstarted_member(folders)
-        .map_err(files::unusable)?;
-    let has_peers = places.config.as_ref().map(Config::is_ensemble);
-    // A standalone ZooKeeper ignores the epoch that keeps the zxids of an unstarted member's export from decreasing.
-    if is_in_place && is_unstarted && has_peers == Some(true) {
-        say!(err: "warning: this server has not run since its restore, so ZooKeeper prefers the data of any server that has: \
-            to keep the restored data instead, empty {SUBFOLDER} on the servers that you have not restored");
-        return Ok(legacy.into_unstarted_zookeeper_state());
-    }
-    if (is_unstarted && has_peers != Some(false))
-        || (!is_in_place && legacy.holdings().members.len() > 1)
+) -> Result<(), Failure> {
+    // ZooKeeper cannot be a member without `myid`.
+    let may_have_peers = match &places.config {
+        Some(config) => config.is_ensemble(),
+        None => places.server_id().is_some(),
+    };
+    if may_have_peers
+        && legacy
+            .is_unstarted_member(folders)
+            .map_err(files::unusable)?
     {
-        say!(err: "warning: do not combine this export with those of other servers, because ZooKeeper could elect one that \
-            lacks writes: to roll back an ensemble, run `quorate export zoo.cfg` on each server, without --to");
+        bail!(DataDirectory: "nothing was exported, because this server has not run since its restore, so ZooKeeper could elect \
+            the wrong data: start Quorate on all servers to finish the restore, then stop them and export; if the peers have \
+            already served the restored data, you can instead empty this server with `quorate set-aside`");
     }
-    Ok(match is_in_place {
-        true => legacy.into_ranked_zookeeper_state(),
-        false => legacy.into_zookeeper_state(),
-    })
+    Ok(())
 }
 
 /// Only root can change an owner. The output names the resulting one, so a failure is only a warning.
@@ -190,18 +181,12 @@ fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> 
     let (new, previous) = (unfinished.join(SUBFOLDER), owner::previous(&places.data));
     hand_over(&new, previous.as_ref());
     let mut replaced = Vec::new();
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let seconds = since_1970.map_or(0, |time| time.as_secs());
+    let seconds = SystemClock::new().wall_ms() / 1000;
+    // Both may be the same.
     for folder in [&places.data, &places.log] {
-        let theirs = folder.join(SUBFOLDER);
-        // Both may be the same.
-        if theirs.exists() {
-            let names = (seconds..).map(|name| folder.join(format!("{SUBFOLDER}-before-{name}")));
-            let aside = names
-                .into_iter()
-                .find(|name| !name.exists())
-                .unwrap_or_default();
-            fs::rename(&theirs, &aside).map_err(|error| unmoved(&theirs, &error))?;
+        let aside = name_for_old_files(folder, seconds);
+        let moved = move_zookeeper_files(folder, &aside);
+        if moved.map_err(|error| unmoved(&folder.join(SUBFOLDER), &error))? {
             replaced.push(aside);
         }
     }

@@ -8,9 +8,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use quorate_server::internal::{create_directories, ensure_file, is_stored_file};
+use quorate_server::internal::{
+    create_directories, ensure_file, is_stored_file, move_zookeeper_files,
+};
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::{replace, sync_name};
+use quorate_zookeeper_files::SUBFOLDER;
 
 use crate::shared::backups::RECEIVED;
 use crate::shared::files::Place;
@@ -30,7 +33,7 @@ const DATA: [&str; 9] = [
     "member-versions.json",
     "members.cfg",
     "taken-over-from-zookeeper",
-    "version-2",
+    SUBFOLDER,
     "member",
     RECEIVED,
 ];
@@ -210,7 +213,11 @@ pub(super) fn is_aside(name: &str) -> bool {
 fn move_into(aside: &Path, files: &[PathBuf]) -> io::Result<()> {
     create_directories(aside, 0o700)?;
     for file in files {
-        fs::rename(file, aside.join(file.file_name().unwrap_or_default()))?;
+        let to = aside.join(file.file_name().unwrap_or_default());
+        match file.parent().filter(|_| file.ends_with(SUBFOLDER)) {
+            Some(directory) => move_zookeeper_files(directory, &to).map(drop)?,
+            None => fs::rename(file, to)?,
+        }
     }
     File::open(aside)?.sync_all()?;
     sync_name(aside)

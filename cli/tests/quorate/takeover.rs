@@ -2,6 +2,7 @@
 //! `zookeeper-files` start ZooKeeper on them.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::UNIX_EPOCH;
@@ -121,6 +122,142 @@ fn a_copy_of_an_earlier_export_does_not_replace_later_writes() {
     write("2");
     copy_folder(&copy.join("version-2"), &data);
     assert_eq!(write("3").as_deref(), Some("2"));
+}
+
+/// Where ZooKeeper's files are while it must not start.
+const KEPT: &str = "version-2-before-migration";
+
+fn is_fenced(data: &Path) -> bool {
+    fs::create_dir_all(data.join("version-2")).is_err()
+}
+
+/// Leaves the directory as release 0.5.1 did.
+fn remove_fence(data: &Path) {
+    if is_fenced(data) {
+        fs::remove_file(data.join("version-2")).expect("a link");
+        fs::rename(data.join(KEPT), data.join("version-2")).expect("a directory");
+    }
+}
+
+fn write_once(data: &Path, new: &str) -> Option<String> {
+    let mut server = Server::start(data, &[]);
+    let before = replace(&mut server, new);
+    end(server);
+    before
+}
+
+/// Returns a directory with an export in which `/a` is "1", and the name of its snapshot.
+fn exported(folder: &Path) -> (PathBuf, PathBuf) {
+    let (source, data) = (folder.join("source"), folder.join("data"));
+    write_once(&source, "1");
+    said(&quorate(&["export", text(&source), "--to", text(&data)]), 0);
+    let files = fs::read_dir(data.join("version-2")).expect("a directory");
+    let mut names = files.map(|it| PathBuf::from(it.expect("an entry").file_name()));
+    let snapshot = names.find(|name| name.extension().is_some());
+    (data, snapshot.expect("a snapshot"))
+}
+
+#[test]
+fn a_migrated_directory_is_fenced_whenever_the_server_has_run_since_the_last_export() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (data, snapshot) = exported(folder.path());
+    let original = fs::read(data.join("version-2").join(&snapshot)).expect("a file");
+    write_once(&data, "2");
+    assert!(is_fenced(&data));
+    remove_fence(&data);
+    write_once(&data, "3");
+    assert!(is_fenced(&data), "an earlier migration");
+
+    said(&quorate(&["export", text(&data)]), 0);
+    assert!(!is_fenced(&data));
+    assert_eq!(write_once(&data, "4").as_deref(), Some("3"));
+    assert!(is_fenced(&data), "the export is outdated");
+    let entries = fs::read_dir(&data).expect("a directory");
+    let mut copies = entries.filter_map(|it| fs::read(it.ok()?.path().join(&snapshot)).ok());
+    assert!(copies.any(|it| it == original));
+
+    let backup = folder.path().join("backup.tar");
+    said(
+        &quorate(&["snapshot", "save", text(&data), text(&backup)]),
+        0,
+    );
+    said(&quorate(&["set-aside", text(&data)]), 0);
+    said(
+        &quorate(&["snapshot", "restore", text(&backup), text(&data)]),
+        0,
+    );
+    assert_eq!(write_once(&data, "5").as_deref(), Some("4"));
+    assert!(is_fenced(&data), "after a restore");
+    assert!(
+        !is_fenced(&folder.path().join("source")),
+        "ZooKeeper has never been there"
+    );
+}
+
+#[test]
+fn fenced_files_are_migrated_again_once_the_operator_deletes_the_marker() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (data, _) = exported(folder.path());
+    write_once(&data, "2");
+    lose_own_files(&data);
+    fs::remove_file(data.join("taken-over-from-zookeeper")).expect("a marker");
+    assert_eq!(write_once(&data, "3").as_deref(), Some("1"));
+}
+
+#[test]
+fn an_exported_snapshot_is_not_readable_by_other_users() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (data, snapshot) = exported(folder.path());
+    let file = fs::metadata(data.join("version-2").join(snapshot)).expect("a file");
+    assert_eq!(file.mode() & 0o037, 0);
+}
+
+#[test]
+fn an_export_to_another_directory_has_the_zxid_of_one_in_place() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (_, snapshot) = exported(folder.path());
+    let source = folder.path().join("source");
+    said(&quorate(&["export", text(&source)]), 0);
+    assert!(source.join("version-2").join(snapshot).exists());
+}
+
+#[test]
+fn a_single_snapshot_without_a_log_is_refused_once_zookeeper_has_run_on_it() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let (data, snapshot) = exported(folder.path());
+    let theirs = data.join("version-2");
+    let is_refused = || {
+        assert_names(
+            &Server::refused(&data),
+            &["dataLogDir", "ignoreMissingZookeeperLog"],
+        )
+    };
+    fs::write(theirs.join("currentEpoch"), i32::MAX.to_string()).expect("a file");
+    said(&quorate(&["check", text(&data)]), 3);
+    is_refused();
+
+    // A standalone ZooKeeper has only its first snapshot until it restarts or has logged many writes.
+    for name in [snapshot.as_path(), "currentEpoch".as_ref()] {
+        fs::remove_file(theirs.join(name)).expect("a file");
+    }
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/zookeeper/3.9");
+    fs::copy(
+        sample.join("version-2/snapshot.0"),
+        theirs.join("snapshot.0"),
+    )
+    .expect("a file");
+    is_refused();
+
+    let logs = folder.path().join("logs");
+    fs::create_dir_all(logs.join("version-2")).expect("a directory");
+    fs::copy(sample.join("version-2/log.1"), logs.join("version-2/log.1")).expect("a file");
+    let flag = format!("-Dzookeeper.quorate.zookeeperLogDir={}", text(&logs));
+    let mut server = Server::start_with(&data, &[], &[("JVMFLAGS", &flag)]);
+    server.says("found ZooKeeper's data");
+    server.says("serving clients");
+    end(server);
+    assert_eq!(fs::read_dir(&logs).expect("a directory").count(), 1);
+    write_once(&data, "2");
 }
 
 /// In `elsewhere` is what ZooKeeper has in `data`, and what it sets `/a` to then.
@@ -272,7 +409,7 @@ fn a_server_does_not_begin_anew_over_zookeepers_data_that_it_cannot_read_unless_
     let mut again = Server::start(&data, &[]);
     again.says("serving clients");
     end(again);
-    assert!(theirs.join("snapshot.1f").exists());
+    assert!(data.join(KEPT).join("snapshot.1f").exists());
 }
 
 /// A data directory with ZooKeeper's snapshots, of which the first one is empty, and without a log.
@@ -315,6 +452,7 @@ fn a_server_does_not_begin_where_zookeepers_log_must_be_in_another_folder_unless
 
 /// Gives `data` a log that ZooKeeper begins after its snapshot, with one transaction of this type and body.
 fn zookeeper_logs(data: &Path, time_ms: i64, kind: i32, body: &[u8]) -> PathBuf {
+    remove_fence(data);
     let theirs = data.join("version-2");
     let names = fs::read_dir(&theirs).expect("a folder");
     let names = names.map(|entry| entry.expect("an entry").file_name());
@@ -436,6 +574,7 @@ fn an_unreadable_log_of_a_later_zookeeper_run_stops_the_server_unless_an_earlier
     fs::write(&mark, earlier).expect("a marker");
     // Before and after a client has written.
     for (before, new) in [("1", "2"), ("2", "3")] {
+        remove_fence(&data);
         assert_names(&said(&quorate(&["check", text(&data)]), 0), &[text(&log)]);
         let mut server = Server::start(&data, &[]);
         assert_eq!(replace(&mut server, new).as_deref(), Some(before));

@@ -167,14 +167,35 @@ mod ci_tier {
                 "touch data/version-2/* data/version-2/new log/version-2/new",
                 0,
             );
+            assert_eq!(
+                host.sudo("stat -c %a data/version-2/snapshot.*").trim(),
+                "640"
+            );
             assert!(host.serves(SERVER));
+            host.run(ZOOKEEPER, "! mkdir -p data/version-2", 0);
         }
-        host.sudo("chmod 700 data/version-2");
+        host.sudo("./quorate export zoo.cfg; chmod 700 data/version-2");
         assert!(!host.serves(SERVER));
         assert_names(
             &host.run(SERVER, "./quorate check zoo.cfg", 3),
             &["version-2"],
         );
+    }
+
+    #[test]
+    #[ignore = "CI tier: needs root"]
+    fn a_fence_that_fails_does_not_stop_a_restart() {
+        let host = Host::new();
+        assert!(host.serves(SERVER));
+        host.sudo(&format!(
+            "install -d -o {ZOOKEEPER} data/version-2; ./quorate export zoo.cfg"
+        ));
+        // Only its owner may rename an entry of a sticky directory.
+        host.sudo("chown root data; chmod 1777 data; chmod 755 log/version-2");
+        for _ in 0..2 {
+            assert!(host.serves(SERVER));
+            host.sudo("ls data/version-2/snapshot.*");
+        }
     }
 
     #[test]

@@ -40,7 +40,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 const NO_RESTORE: &str = "Cannot restore into a running ensemble: its zxids would go backwards and its servers would diverge. To \
      restore a backup, stop the servers and run `quorate snapshot restore`. To restore a ZooKeeper snapshot, put \
-     it in version-2 of an empty dataDir and start the server there. To add a tree to the running ensemble, use \
+     it in version-2 of an empty dataDir and start the server there with quorate.ignoreMissingZookeeperLog=true. To add a tree to the running ensemble, use \
      `quorate import` or `quorate undo`.";
 
 /// What becomes of a command.

@@ -84,11 +84,13 @@ pub(super) const TABLES: &[&[Key]] = &[
              permits one bootstrap. Recommended in production: see [deployment](guides/deploy.md)."),
         key("quorate.ignoreZookeeperData", Switch, "false",
             "Do not [migrate ZooKeeper's data](coming-from-zookeeper.md): keep the server's own data, or start empty. \
-             ZooKeeper's files are not modified.")
+             ZooKeeper's files are kept, but it can no longer start on them.")
             .flag("Storage", "ignore-zookeeper-data", "", "QUORATE_IGNORE_ZOOKEEPER_DATA"),
         key("quorate.ignoreMissingZookeeperLog", Switch, "false",
             "Migrate from ZooKeeper's snapshots alone when its transaction log is not found. Writes after the \
              last snapshot are lost."),
+        key("quorate.zookeeperLogDir", Path, "same as `dataLogDir`",
+            "ZooKeeper's `dataLogDir`, from which a migration reads its transaction log."),
         key("quorate.logSegmentBytes", Of(value::segment_bytes), "67108864",
             "Size of a log segment in bytes, from 1 MiB to 4 GiB.")
             .flag("Log and snapshots", "log-segment-bytes", "BYTES", "QUORATE_LOG_SEGMENT_BYTES"),

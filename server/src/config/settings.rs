@@ -38,6 +38,7 @@ pub(crate) struct Settings {
     pub(crate) db_autocreate: bool,
     pub(crate) ignore_zookeeper_data: bool,
     pub(crate) ignore_missing_zookeeper_log: bool,
+    pub(crate) zookeeper_log_dir: Option<PathBuf>,
     pub(crate) zookeeper_session_passwords: bool,
 
     /// 0.0.0.0 includes IPv6, as in Java. With [`TlsSetup::secure_clients_only`], this is the TLS port.
@@ -169,6 +170,7 @@ impl Settings {
             db_autocreate: set.is("db.autocreate"),
             ignore_zookeeper_data: set.is("quorate.ignoreZookeeperData"),
             ignore_missing_zookeeper_log: set.is("quorate.ignoreMissingZookeeperLog"),
+            zookeeper_log_dir: set.path("quorate.zookeeperLogDir"),
             zookeeper_session_passwords: set.is("quorate.zookeeperSessionPasswords"),
             client_address,
             zookeeper_port_enabled: set.is(exposure::ZOOKEEPER_PORT_ENABLED),

@@ -13,7 +13,7 @@ use crate::raft::timings::{EXPLAIN_AFTER, REPORT_INTERVAL};
 
 /// Said by a server whose data ZooKeeper got.
 const GIVEN_BACK_ADVICE: &str = "`quorate export` has exported this server's data to ZooKeeper: if ZooKeeper is serving \
-     clients, stop this server and disable its service";
+     clients, stop this server, disable its service, and repeat the export";
 
 /// Logs the reason from time to time, as long as clients are not served. ZooKeeper may have this server's data back.
 pub(crate) async fn run(health: Arc<Health>, is_given_back: bool) {

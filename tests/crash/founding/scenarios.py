@@ -14,7 +14,19 @@ from pathlib import Path
 from . import entry_points
 from .clients import HOST, http_request, zookeeper_delete
 from .lab import Lab, kill, start
-from .processes import CURRENT, ENVIRONMENT, ETCD_TOOLS, PATIENCE_S, KillPoint, attempt, copy, files, require, run
+from .processes import (
+    CURRENT,
+    ENVIRONMENT,
+    ETCD_TOOLS,
+    PATIENCE_S,
+    RELEASED,
+    KillPoint,
+    attempt,
+    copy,
+    files,
+    require,
+    run,
+)
 from .proxy import Proxy, is_extended_status_request
 from .servers import ORIGINAL, STRICT, EtcdMember, Server, ZooServer, patient_flags
 from .sources import source
@@ -325,8 +337,34 @@ def switch(lab: Lab, servers: Sequence[Server], program: Path) -> None:
     kill(servers)
     for server in servers:
         server.program = program
+        # ZooKeeper runs without an export only where there is no fence, as after an earlier release.
+        if program == ORIGINAL and (theirs := server.data / "version-2").is_symlink():
+            theirs.unlink()
+            (server.data / "version-2-before-migration").rename(theirs)
     start(servers)
     lab.until(f"{servers} serve", lambda: all(it.keys() is not None for it in servers))
+
+
+@scenario
+def last_release_runs_in_a_fenced_directory_and_exports_it_to_zookeepers_user(lab: Lab) -> None:
+    zookeeper, quorate = 54_322, 54_321
+    servers = entry_points.takeover_zookeeper(lab, 3)
+    for server in servers:
+        run("chown", "-R", zookeeper, server.data / "version-2")
+    for program in CURRENT, RELEASED:
+        switch(lab, servers, program)
+        lab.converge(servers)
+    kill(servers)
+    for server in servers:
+        theirs = server.data / "version-2"
+        require(not theirs.is_dir(), f"{server} is not fenced")
+        run("chown", "--no-dereference", quorate, server.data, server.data / "lock", theirs)
+        run(RELEASED, "export", server.target())
+        owners = {it.stat().st_uid for it in [theirs, *theirs.iterdir()]}
+        require(owners == {zookeeper}, f"the export of {server} belongs to {owners}")
+    for program in ORIGINAL, CURRENT:
+        switch(lab, servers, program)
+        lab.converge(servers)
 
 
 @scenario

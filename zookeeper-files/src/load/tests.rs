@@ -653,7 +653,7 @@ mod any_log {
 }
 
 #[test]
-fn a_log_is_elsewhere_where_zookeeper_has_never_been_or_snapshots_lack_what_came_between_them() {
+fn a_missing_log_may_be_elsewhere_unless_zookeeper_left_its_log_directory_empty() {
     // The names of the files, whether `dataLogDir` is another folder that ZooKeeper has used, and what follows for a
     // tree that is used, and for an empty one.
     let (same, used, new) = ("the same", "used", "new");
@@ -662,15 +662,14 @@ fn a_log_is_elsewhere_where_zookeeper_has_never_been_or_snapshots_lack_what_came
         (&[], used, [false, false]),
         // Version 3.4 writes no first snapshot.
         (&[], new, [true, true]),
-        (&["snapshot.0"], same, [false, false]),
-        (&["snapshot.0"], used, [false, false]),
+        (&["snapshot.0"], same, [true, true]),
+        (&["snapshot.0"], used, [true, false]),
         (&["snapshot.0"], new, [true, true]),
-        (&["snapshot.0", "snapshot.1f"], same, [true, false]),
+        (&["snapshot.0", "snapshot.1f"], same, [true, true]),
         (&["snapshot.0", "snapshot.1f"], used, [true, false]),
         (&["snapshot.0", "snapshot.1f"], new, [true, true]),
-        // From a backup, or exported.
-        (&["snapshot.1f"], same, [false, false]),
-        (&["snapshot.1f"], new, [false, false]),
+        (&["snapshot.1f"], same, [true, true]),
+        (&["snapshot.1f"], new, [true, true]),
         (
             &["snapshot.0", "snapshot.1f", "log.1"],
             same,

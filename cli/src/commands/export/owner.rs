@@ -24,12 +24,14 @@ pub(super) fn previous(data: &Path) -> Option<Metadata> {
     let mut paths: Vec<PathBuf> = moved.collect();
     paths.sort();
     paths.push(data.join(SUBFOLDER));
+    // Not a fence, which belongs to the server.
+    paths.retain(|path| path.is_dir());
     let newest_first = paths.iter().rev().map(PathBuf::as_path).chain([data]);
     let mut found = newest_first.filter_map(|path| fs::metadata(path).ok());
     found.find(|it| it.uid() != 0)
 }
 
-/// Gives a new directory and its files the owner and the read access of `previous`, whatever the umask is.
+/// Gives a new directory and its files the owner and group of `previous`, and the directory its mode, whatever the umask is.
 ///
 /// The server's user can replace the directory or its entries meanwhile, so this opens it once and follows no link.
 pub(super) fn hand_over(path: &Path, previous: &Metadata) -> io::Result<()> {
@@ -48,7 +50,7 @@ pub(super) fn hand_over(path: &Path, previous: &Metadata) -> io::Result<()> {
         let file = File::from(openat(&directory, name, flags, Mode::empty())?);
         let found = file.metadata()?;
         if found.is_file() && found.nlink() == 1 {
-            give(&file, &path.join(name), previous.mode() & 0o044 | 0o600)?;
+            give(&file, &path.join(name), 0o640)?;
         }
     }
     give(&directory, path, previous.mode() & 0o2775 | 0o700)
@@ -75,6 +77,6 @@ mod tests {
         fs::hard_link(at("private/file"), at("exported/linked")).unwrap();
         hand_over(&at("exported"), &previous).unwrap();
         assert_eq!(mode("private/file"), 0o400);
-        assert_eq!(mode("exported/file") & 0o700, 0o600);
+        assert_eq!(mode("exported/file"), 0o640);
     }
 }

@@ -192,7 +192,7 @@ fn remove(file: &Path) -> io::Result<()> {
 
 /// Files that cannot be read count as data.
 fn has_data_to_migrate(config: &Settings) -> bool {
-    let folders = zookeeper::folders(&config.data_dir, &config.log_dir);
+    let folders = zookeeper::configured(config);
     !matches!(newest_file(&folders), Ok(None))
         || is_data_dir(&config.data_dir)
         || etcd::is_migrated(&config.data_dir)

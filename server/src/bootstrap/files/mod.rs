@@ -22,6 +22,7 @@ mod tests;
 mod undecodable;
 pub(crate) mod used_zxids;
 pub(crate) mod zookeeper;
+pub(crate) mod zookeeper_fence;
 
 use quorate_protocol::Zxid;
 

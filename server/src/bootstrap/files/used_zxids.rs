@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
-use quorate_zookeeper_files::SUBFOLDER;
+use quorate_zookeeper_files::subfolder;
 
 use super::{first_zxid, zookeeper};
 use crate::backup::Archive;
@@ -87,7 +87,7 @@ fn of_snapshots(data: &Path) -> Option<i64> {
 
 /// ZooKeeper's files, and the migration that continued from them.
 fn of_zookeeper(data: &Path, log: &Path) -> Option<i64> {
-    let directory = data.join(SUBFOLDER);
+    let directory = subfolder(data);
     let epoch = fs::read_to_string(directory.join("acceptedEpoch")).unwrap_or_default();
     let epoch = epoch
         .trim()

@@ -1,13 +1,13 @@
 //! Taking over from Apache ZooKeeper: the first start with its `zoo.cfg` goes on from its data.
 //!
-//! They are only read, and stay as they are. From then on this server has data of its own, and
-//! ZooKeeper's get old. A mark beside them says so: should this server's data be lost, it must not
+//! Its files are only read. From then on this server has data of its own, and ZooKeeper's are outdated, so [`fence`] keeps
+//! ZooKeeper from starting on them. A mark beside them records the migration: should this server's data be lost, it must not
 //! begin again with ZooKeeper's as if nothing had been written since.
 //!
 //! `quorate export` gives the data back to ZooKeeper. The next start finds out whether ZooKeeper has written
 //! since, and then goes on from there. The zxids tell: they never go back, in either direction.
 //!
-//! ZooKeeper may also run again without an export, as when a migration is called off: see [`Resumed`].
+//! ZooKeeper may also have run again without an export, where there was no fence: see [`Resumed`].
 
 use std::cell::Cell;
 use std::fs;
@@ -18,10 +18,10 @@ use std::time::SystemTime;
 use quorate_protocol::Zxid;
 use quorate_state::State;
 use quorate_zookeeper_files::internal::last_write_ms;
-use quorate_zookeeper_files::{Folders, LoadError, Restored, SUBFOLDER};
+use quorate_zookeeper_files::{Folders, LoadError, Restored, is_unused_export, subfolder};
 
-use super::Legacy;
 use super::etcd::{self, EtcdData};
+use super::{Legacy, zookeeper_fence};
 use crate::bootstrap::contact::etcd_history::EtcdHistory;
 use crate::bootstrap::contact::formation::zxid_after;
 use crate::bootstrap::rules::origin::{Kind, Origin, Source};
@@ -29,6 +29,7 @@ use crate::config::Settings;
 use crate::peers::wire::ZookeeperHistory;
 use crate::repair::offline;
 use crate::storage::log::is_file_of_log;
+use crate::storage::set_aside::ASIDE;
 use crate::storage::{DataDir, Identity, StorageError, file};
 use crate::system::tasks;
 
@@ -47,7 +48,7 @@ const LARGE_BYTES: u64 = 256 << 20;
 
 /// What to do where a part of ZooKeeper's data was missing at the first start.
 const TO_BEGIN_AGAIN: &str = "to migrate all of ZooKeeper's data: stop this server before clients write (their writes would be lost), \
-     mount the log volume or set dataLogDir, move everything except version-2 and myid out of dataDir and \
+     mount the log volume or set dataLogDir, move everything except version-2* and myid out of dataDir and \
      dataLogDir, and restart";
 
 /// Why ZooKeeper's data are not taken over. Nothing was changed.
@@ -62,7 +63,7 @@ pub enum TakeoverError {
     /// What was written after its last snapshot would be lost.
     #[error(
         "found ZooKeeper snapshots in {}, but the transaction log is not in {}: mount the log volume there, or \
-         set dataLogDir as it was for ZooKeeper (ZOO_DATA_LOG_DIR in a container); only if losing all later \
+         set dataLogDir as it was for ZooKeeper (ZOO_DATA_LOG_DIR in a container); only if ZooKeeper never wrote a log, or if losing all later \
          writes is acceptable, migrate the snapshot alone ({}) by setting quorate.ignoreMissingZookeeperLog=true \
          in zoo.cfg (or ZOO_CFG_EXTRA)",
         data_dir.display(), log_dir.display(), count(*znodes)
@@ -97,7 +98,7 @@ pub enum TakeoverError {
     /// Nobody but an operator can choose.
     #[error(
         "both ZooKeeper and this server have written since the migration or export: ZooKeeper up to at least \
-         {zookeeper}, this server up to {own}; to keep ZooKeeper's data, move everything except myid and version-2 out of {} \
+         {zookeeper}, this server up to {own}; to keep ZooKeeper's data, move everything except myid and version-2* out of {} \
          and of dataLogDir on all servers; to lose ZooKeeper's writes instead, start all servers once with --ignore-zookeeper-data",
         data_dir.display()
     )]
@@ -200,7 +201,7 @@ impl Resumed {
             Err(error) => {
                 return Ok(Some(Self::Abandoned(format!(
                     "ZooKeeper has run since the migration ended at {since}, and its transaction log cannot be read ({error}), so \
-                     this server's data may lack its writes: make the log readable, or move version-2 away if it is not needed"
+                     this server's data may lack its writes: make the log readable, or move it away if it is not needed"
                 ))));
             }
         };
@@ -213,14 +214,13 @@ impl Resumed {
         let is_abandoned = !is_checked
             && legacy.was_used_after(written_ms)
             && last_modified(&folders.logs, is_file_of_log)
-                > last_modified(&folders.logs.join(SUBFOLDER), |name| {
-                    name.starts_with("log.")
-                });
+                > last_modified(&subfolder(&folders.logs), |name| name.starts_with("log."));
         Ok(Some(if is_abandoned {
             Self::Abandoned(format!(
                 "ZooKeeper's files contain writes up to at least {newest}, but the migration ended at {since}, so those writes \
-                 are not in this server's data: to read them, copy version-2 from dataDir and dataLogDir to an empty directory \
-                 and run `quorate serve --data-dir` on the copy; when they are no longer needed, move version-2 away"
+                 are not in this server's data: to read them, copy the files of version-2-before-migration in dataDir, and of \
+                 version-2 in dataLogDir, into version-2 of an empty directory, and run `quorate serve --data-dir` on the copy; when \
+                 they are no longer needed, move those files away"
             ))
         } else if !legacy.was_written() {
             Self::Newer { since, newest }
@@ -291,10 +291,7 @@ impl ZookeeperData {
         let (has_own, is_ignored) = (dir.identity().is_some(), config.ignore_zookeeper_data);
         let is_log_ignored = config.ignore_missing_zookeeper_log;
         let is_alone = config.members.len() <= 1;
-        let (folders, own) = (
-            folders(&config.data_dir, &config.log_dir),
-            offline::Folders::of(dir)?,
-        );
+        let (folders, own) = (configured(config), offline::Folders::of(dir)?);
         let zookeeper = move || match has_own {
             _ if is_ignored => ignore(&folders.data, &folders.logs).map(|()| Self::None),
             true => match Resumed::find(&own)? {
@@ -349,7 +346,11 @@ impl ZookeeperData {
     fn beside_own(folders: &Folders) -> Result<Self, TakeoverError> {
         let mark = read_mark(&folders.data)?;
         let newest = quorate_zookeeper_files::newest_file(folders)?;
-        let newest = newest.filter(|newest| mark.is_none_or(|mark| *newest >= mark.first_new));
+        let newest = newest.filter(|newest| match mark {
+            Some(mark) => *newest >= mark.first_new,
+            // A copy of an `export --to` has a zxid above this server's, although ZooKeeper has not written.
+            None => !is_unused_export(folders),
+        });
         Ok(match (newest, mark) {
             (Some(newest), mark) => Self::Later { newest, mark },
             (None, Some(mark)) if mark.is_given_back => Self::GivenBack,
@@ -383,7 +384,7 @@ impl ZookeeperData {
                 ..
             }) if !is_alone => return Err(error.into()),
             Some(restored) if has_history(&restored) => {
-                report(folders, &restored, is_log_ignored);
+                report(folders, &restored);
                 Self::Left(Box::new(Takeover {
                     source: source_of(&restored, taken_upto),
                     history: ZookeeperHistory {
@@ -519,7 +520,7 @@ pub(crate) fn complete_mark(
     origin: Origin,
     first: Zxid,
 ) -> Result<(), TakeoverError> {
-    let folders = folders(&config.data_dir, &config.log_dir);
+    let folders = configured(config);
     if origin.kind != Kind::ZooKeeper
         || read_mark(&folders.data)?.is_some_and(|it| it.first_new > first)
     {
@@ -530,6 +531,32 @@ pub(crate) fn complete_mark(
         note_taken_over(&folders.data, last, first)?;
     }
     Ok(())
+}
+
+/// Keeps ZooKeeper from starting in the directory of a server that has replaced it. A failure does not stop the server.
+pub(crate) fn fence(config: &Settings, origin: Option<Origin>, wall_ms: i64) {
+    let data_dir = &config.data_dir;
+    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+    let asides = entries.filter(|it| it.file_name().to_string_lossy().starts_with(ASIDE));
+    let mut places = asides.map(|it| it.path()).chain([data_dir.clone()]);
+    let newest_file = quorate_zookeeper_files::newest_file(&configured(config));
+    let has_replaced = origin.is_some_and(|it| it.kind == Kind::ZooKeeper)
+        || newest_file.is_ok_and(|it| it.is_some())
+        || places.any(|it| it.join(MARK).exists());
+    if !has_replaced {
+        return;
+    }
+    let shown = data_dir.display();
+    match zookeeper_fence::raise(data_dir, wall_ms) {
+        Ok(false) => {}
+        Ok(true) => tracing::info!(
+            "ZooKeeper can no longer start in {shown}; to return to it, stop all servers and run `quorate export` on each"
+        ),
+        Err(error) => tracing::warn!(
+            "cannot rename version-2 in {shown} ({error}), so ZooKeeper would serve outdated data if it were started there: \
+             allow this user to rename it, or unmount it, and restart"
+        ),
+    }
 }
 
 /// Notes that ZooKeeper's data in a directory, which end with `last`, are old but for files from `first_new` on.
@@ -677,6 +704,8 @@ fn load_all(
     let loaded = quorate_zookeeper_files::load(folders, progress);
     let is_used = match &loaded {
         Ok(restored) => restored.as_ref().is_some_and(|it| !it.state.is_unused()),
+        // No log would repair this.
+        Err(LoadError::Damaged { .. }) => return Ok(loaded?),
         Err(_) => true,
     };
     if quorate_zookeeper_files::log_is_elsewhere(folders, is_used)? {
@@ -712,7 +741,7 @@ pub(crate) fn preview(
     own: &offline::Folders,
     config: Option<&Settings>,
 ) -> Result<Option<Restored>, TakeoverError> {
-    let folders = folders(own.data(), own.log());
+    let folders = previewed(own, config);
     if is_old(&folders)? {
         let mark = folders.data.join(MARK);
         return Err(TakeoverError::Stale { mark });
@@ -726,11 +755,12 @@ pub(crate) fn preview_return(
     last: Zxid,
     config: Option<&Settings>,
 ) -> Result<Option<Restored>, TakeoverError> {
-    let folders = folders(own.data(), own.log());
-    if gone_on(own.data(), own.log(), last)?.is_none() {
+    let folders = previewed(own, config);
+    let went_on = ZookeeperData::beside_own(&folders)?.went_on(last);
+    if gone_on(own.data(), own.log(), last)?.is_none() && went_on.is_none() {
         return Ok(None);
     }
-    if let Some(went_on) = ZookeeperData::beside_own(&folders)?.went_on(last)
+    if let Some(went_on) = went_on
         && let Ok(legacy) = Legacy::read(own)
     {
         went_on.refuse_conflict(&legacy)?;
@@ -752,6 +782,17 @@ fn preview_files(
     }
 }
 
+fn previewed(own: &offline::Folders, config: Option<&Settings>) -> Folders {
+    let log = config.and_then(|it| it.zookeeper_log_dir.as_deref());
+    folders(own.data(), log.unwrap_or(own.log()))
+}
+
+/// ZooKeeper's directories, according to this server's configuration.
+pub(crate) fn configured(config: &Settings) -> Folders {
+    let log = config.zookeeper_log_dir.as_ref();
+    folders(&config.data_dir, log.unwrap_or(&config.log_dir))
+}
+
 pub(crate) fn folders(data: &Path, log: &Path) -> Folders {
     Folders {
         data: data.to_owned(),
@@ -759,7 +800,7 @@ pub(crate) fn folders(data: &Path, log: &Path) -> Folders {
     }
 }
 
-fn report(folders: &Folders, restored: &Restored, is_log_ignored: bool) {
+fn report(folders: &Folders, restored: &Restored) {
     for snapshot in &restored.passed_over {
         tracing::warn!(
             file = %snapshot.file.display(),
@@ -772,15 +813,6 @@ fn report(folders: &Folders, restored: &Restored, is_log_ignored: bool) {
             file = %file.display(),
             offset,
             "ZooKeeper's transaction log ends with an incomplete write that was never acknowledged; ignoring it"
-        );
-    }
-    let logs = folders.logs.join(SUBFOLDER);
-    if last_modified(&logs, |name| name.starts_with("log.")).is_none() && !is_log_ignored {
-        tracing::warn!(
-            "found a ZooKeeper snapshot with {} znodes, but no transaction log in {}: if ZooKeeper used another \
-             dataLogDir, all writes after the snapshot are missing; {TO_BEGIN_AGAIN}",
-            restored.znodes,
-            logs.display()
         );
     }
     tracing::info!(

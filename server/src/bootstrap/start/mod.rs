@@ -271,6 +271,11 @@ impl Start {
             is_founder,
         } = opened;
         peer_side.set_identity(data.identity);
+        // Before Raft runs, so a majority is fenced when the first write is acknowledged.
+        if self.environment.sees_system_files(&self.config.data_dir) {
+            let origin = dir.origin().and_then(Origin::from_stored);
+            zookeeper::fence(&self.config, origin, self.environment.clock.wall_ms());
+        }
         // A copy for a test may be meant to be unreachable, so no port is opened for it.
         let is_unreachable = self.config.this_member().is_none_or(is_loopback);
         if dir.continued().fenced().next().is_some() && is_unreachable && !peer_side.has_others() {

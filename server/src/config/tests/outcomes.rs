@@ -36,6 +36,7 @@ datadir.autocreate=false => data_dir_autocreate: false
 db.autocreate=false => db_autocreate: false
 quorate.ignoreZookeeperData=true => ignore_zookeeper_data: true
 quorate.ignoreMissingZookeeperLog=true => ignore_missing_zookeeper_log: true
+quorate.zookeeperLogDir=/z => zookeeper_log_dir: Some("/z")
 quorate.logSegmentBytes=2000000 => log_segment_bytes: 2000000
 preAllocSize=2048 => log_segment_bytes: 2097152
 snapCount=5000 => snapshot_entries: 5000

@@ -43,24 +43,11 @@ pub(super) fn rank(entries: &[LogEntry], last: EntryId) -> u64 {
 }
 
 impl Legacy {
-    /// The contents, for ZooKeeper, with the highest zxid that a client can have seen.
+    /// The contents, with a zxid that lets ZooKeeper elect a server that has all acknowledged writes.
     pub fn into_zookeeper_state(self) -> State {
-        let last = self.last_change();
-        self.into_state_at(last)
-    }
-
-    /// Like [`Legacy::into_zookeeper_state`], with a zxid that lets ZooKeeper elect a server that has all acknowledged writes.
-    ///
-    /// The export must be marked in the data directory, or a later start takes that zxid for a write by ZooKeeper.
-    #[doc(hidden)]
-    pub fn into_ranked_zookeeper_state(self) -> State {
         let ranked = self.ranked_zxid();
-        self.into_state_at(ranked)
-    }
-
-    fn into_state_at(self, zxid: Zxid) -> State {
         let mut state = self.state;
-        state.skip(zxid);
+        state.skip(ranked);
         state
     }
 
@@ -90,16 +77,6 @@ impl Legacy {
         Ok(origin.is_some_and(|it| it.kind == Kind::Backup)
             && self.members.nodes().any(|(_, node)| !node.line.is_empty())
             && is_prepared(folders)?)
-    }
-
-    /// Like [`Legacy::into_zookeeper_state`], for an [unstarted member](Legacy::is_unstarted_member).
-    ///
-    /// Its zxid comes from the time of the restore, so it can exceed that of peers that restored earlier and have accepted
-    /// writes since. The backup's last write takes its place.
-    #[doc(hidden)]
-    pub fn into_unstarted_zookeeper_state(self) -> State {
-        let written = self.state.newest_write();
-        self.into_state_at(written)
     }
 
     /// The highest zxid that a client can have seen. Every entry counts, such as a session or a refused request, except for

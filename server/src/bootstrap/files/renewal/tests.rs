@@ -477,7 +477,7 @@ fn where_clients_find_it_is_for_the_file_to_say_again_whatever_a_reconfig_said_b
 
 /// The zxid with which ZooKeeper goes on.
 fn given_back(disk: &MemoryDisk) -> Zxid {
-    look(disk).into_zookeeper_state().last_zxid()
+    look(disk).last_change()
 }
 
 #[test]
@@ -490,7 +490,7 @@ fn a_recovery_outranks_the_old_ensemble_whose_zxids_are_ahead_of_the_clock() {
     legacy.last_change = Zxid(1 << 53);
     legacy.raise_zxid(legacy.last_change);
     let first = legacy.first_above_exports(wall_ms);
-    assert!(first > legacy.into_ranked_zookeeper_state().last_zxid());
+    assert!(first > legacy.into_zookeeper_state().last_zxid());
 }
 
 #[test]
@@ -505,9 +505,7 @@ fn zookeeper_prefers_a_later_term_to_a_longer_log() {
                 false => maker.add(term, BLANK, Bytes::new()),
             }
         }
-        look(&maker.close())
-            .into_ranked_zookeeper_state()
-            .last_zxid()
+        look(&maker.close()).into_zookeeper_state().last_zxid()
     };
     let ascending = [
         exported(&[(1, true)]),

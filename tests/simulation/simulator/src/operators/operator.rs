@@ -775,6 +775,8 @@ fn files_below(directory: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
         let path = entry?.path();
         match path.is_dir() {
             true => files.extend(files_below(&path)?),
+            // The fence against ZooKeeper, which may also be a plain file.
+            false if path.is_symlink() => files.push((path, Vec::new())),
             false => files.push((path.clone(), fs::read(path)?)),
         }
     }

@@ -155,6 +155,12 @@ pub(super) fn write_file(path: &Path, contents: &[u8]) -> io::Result<()> {
 fn write_zookeeper(log: &Log, data_dir: &Path, log_dir: &Path) -> io::Result<()> {
     const SESSION: i64 = 1 << 56;
     const CREATE: i32 = 1;
+    // ZooKeeper runs again only if the operator removes the fence, or if an earlier release has migrated.
+    let theirs = data_dir.join("version-2");
+    if theirs.is_symlink() {
+        fs::remove_file(&theirs)?;
+        fs::rename(data_dir.join("version-2-before-migration"), theirs)?;
+    }
     let mut files = BTreeMap::new();
     for (entry, children) in log.entries.iter().zip(1_i32..) {
         let first_epoch = if entry.epoch > 2 { entry.epoch } else { 1 };
