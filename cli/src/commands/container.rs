@@ -206,7 +206,7 @@ fn settings() -> Result<Vec<Override>, Failure> {
 /// Where a container listens unless `settings` say so: neither a probe nor a client would reach a loopback address in
 /// it.
 fn addresses(settings: &[Override]) -> Vec<Override> {
-    let all = |key| setting(key, "0.0.0.0", "the image's address".to_owned());
+    let all = |key| setting(key, "0.0.0.0", Override::IMAGE_ADDRESS.to_owned());
     let has = |key: &str| {
         let mut keys = settings.iter().map(|setting| setting.key);
         keys.any(|name| name.strip_prefix("zookeeper.").unwrap_or(name) == key)

@@ -730,6 +730,11 @@ pub(super) fn find(key: &str) -> Option<&'static Key> {
     })
 }
 
+/// Returns true if a key has no row, or only matches a prefix whose keys are all ignored, such as `metricsProvider.*`.
+pub(super) fn is_unknown(key: &str) -> bool {
+    !ROWS.contains_key(key) && find(key).is_none_or(|row| matches!(row.kind, Ignored))
+}
+
 /// The keys that have a meaning here, without those that go on with a name.
 pub(super) fn known() -> impl Iterator<Item = &'static str> {
     let rows = TABLES.iter().copied().flatten();

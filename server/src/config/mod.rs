@@ -31,6 +31,7 @@ pub(crate) mod lookup;
 mod member;
 mod monitoring;
 mod my_id;
+mod near_miss;
 mod path;
 pub(crate) mod placement;
 mod properties;
@@ -96,6 +97,11 @@ pub struct Override {
     pub value: String,
     /// The name for messages: `--tick-ms`, `QUORATE_TICK_MS`.
     pub name: String,
+}
+
+impl Override {
+    /// The name of a listen address that the container image supplies, and that the operator has therefore not set.
+    pub const IMAGE_ADDRESS: &str = "the image's address";
 }
 
 /// Without the value, which may be a secret.

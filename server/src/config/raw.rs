@@ -37,6 +37,8 @@ pub(super) struct RawSettings {
     dynamic_file: Option<PathBuf>,
     /// The same, once it was read.
     pub(super) members_file: Option<PathBuf>,
+    /// The keys that have no row of their own, without ZooKeeper's prefix.
+    pub(super) unknown: Vec<(Place, String)>,
     /// Values and unknown keys, which may contain a missing setting by mistake.
     unread: Vec<(Place, String)>,
 }
@@ -241,6 +243,9 @@ impl RawSettings {
     /// Sets one entry, with or without quotes and comments around its value.
     fn set(&mut self, entry: &Entry) -> Result<(), ConfigError> {
         let key = plain(&entry.key);
+        if keys::is_unknown(key) {
+            self.unknown.push((entry.place.clone(), key.to_owned()));
+        }
         let Some(row) = keys::find(key) else {
             return self.refuse_or_warn(&entry.bare(), key);
         };

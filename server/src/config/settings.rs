@@ -128,6 +128,7 @@ impl Settings {
             set.set_override(setting)?;
         }
         set.read_dynamic_file()?;
+        super::near_miss::refuse(&set)?;
         let kerberos = KerberosConfig::new(&mut set)?;
         let data_dir = check::data_dir(&set, file)?;
         let server_id = check::server_id(&mut set, file, &data_dir)?;

@@ -63,9 +63,19 @@ pub(super) fn meant(written: &str) -> Option<KeyCorrection> {
             false => KeyCorrection::Certain(known.to_owned()),
         });
     }
-    let letters = letters(key);
-    let alike = KNOWN.iter().find(|(_, known)| is_alike(&letters, known));
-    alike.map(|(known, _)| KeyCorrection::Likely(known))
+    near(key).next().map(KeyCorrection::Likely)
+}
+
+/// Returns the known keys that are at most one edit from `written`, with or without ZooKeeper's prefix. Letter case and
+/// separators do not count.
+pub(super) fn near(written: &str) -> impl Iterator<Item = &'static str> + use<> {
+    let written = letters(written.trim_matches(['"', '\'']));
+    let alike = KNOWN.iter().filter(move |(_, known)| {
+        let prefix = written.strip_suffix(known.as_str());
+        is_alike(written.strip_prefix("zookeeper").unwrap_or(&written), known)
+            || prefix.is_some_and(|prefix| is_alike(prefix, "zookeeper"))
+    });
+    alike.map(|(known, _)| *known)
 }
 
 /// The server that a misspelt line seems to name: `sever.2`, `server2`.

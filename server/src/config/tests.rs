@@ -11,6 +11,7 @@ mod half_done;
 mod layers;
 mod manual;
 mod members;
+mod near_miss;
 mod outcomes;
 mod placement;
 mod saved;

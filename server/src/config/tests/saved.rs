@@ -273,7 +273,7 @@ fn a_whitelist_in_quotes_or_with_a_comment_allows_the_words_in_it() {
 #[test]
 fn a_key_that_is_missed_is_looked_for_in_lines_that_seem_to_set_it() {
     for (text, place) in [
-        "clientPort=1\ndata_dir=/d\n => zoo.cfg:2: data_dir: this line mentions dataDir",
+        "clientPort=1\ndata_dir=/d\n => zoo.cfg:2: data_dir: ",
         "clientPort=1\ndataDir;/d\n => zoo.cfg:2: dataDir;/d: this line mentions dataDir",
         "clientPort=1\nexport dataDir=/d\n => zoo.cfg:2: export: this line mentions dataDir",
         "dataDir=C:\\zk\\\nclientPort=1\n => zoo.cfg:1: dataDir: this line mentions clientPort",

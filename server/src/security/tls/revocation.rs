@@ -36,7 +36,7 @@ impl Revocations {
     ///
     /// # Errors
     ///
-    /// The file is unusable, and nothing has changed; or it has lost a list, and its other lists are in effect.
+    /// The file is unusable, and nothing has changed; or it lacks a list, and its other lists are in effect.
     pub(super) fn load(
         &mut self,
         settings: &TlsPortSettings,
@@ -52,7 +52,10 @@ impl Revocations {
         let lists_before = self.entries.iter().filter(|it| !it.is_lost).count();
         let file = crl_file::read(path, lists_before).map_err(error)?;
         let misplaced = ca_without_list(&file.certificates, &file).map(|name| {
-            format!("has the certificate of {name} but no revocation list of that CA, so a list may be missing: download it again")
+            format!(
+                "has the certificate of {name} in place of that CA's revocation list: download the list again, or remove the \
+                 certificate if that CA has no list"
+            )
         });
         let doubt = doubt(&file, trusted);
         let cas: Vec<_> = trusted
@@ -84,11 +87,12 @@ impl Revocations {
             &possible,
             "if that CA is retired, restart the server to clear this warning",
         );
-        self.warning = possible.or(file.warning).or(misplaced).map(located);
-        if let Some(loss) = describe_loss(
+        self.warning = possible.or(file.warning).map(located);
+        let loss = describe_loss(
             &certain,
             "if that CA is retired, remove its certificate too",
-        ) {
+        );
+        if let Some(loss) = loss.or(misplaced) {
             return Err(error(loss));
         }
         let logged = self.warning.clone().or(doubt.map(located));

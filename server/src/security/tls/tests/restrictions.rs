@@ -298,8 +298,7 @@ async fn a_lost_list_of_a_trusted_ca_is_kept_while_the_other_lists_are_updated()
             assert!(!admits(&server, &revoked).await && !admits(&server, &later).await);
             assert!(admits(&server, &good).await);
         }
-        let restarted = folder.with_revocation_list().unwrap();
-        assert_eq!(restarted.omission().is_some(), has_certificate);
+        assert_eq!(folder.with_revocation_list().is_err(), has_certificate);
 
         folder.write("crl", &(list(&folder, &[]) + &list(&other, &[])));
         assert!(server.reload().unwrap());
@@ -391,4 +390,19 @@ async fn the_lost_list_of_an_intermediate_is_kept_for_its_own_certificates() {
     assert!(admits(&server, &folder.peer("peer", &["localhost"], 1)).await);
     folder.write("crl", &(list(&folder, &[]) + &middle.authority.pem));
     server.reload().unwrap_err();
+}
+
+#[tokio::test]
+async fn a_certificate_in_place_of_a_list_stops_the_start_but_not_a_running_server() {
+    let (folder, other) = (Folder::new(), Authority::named("other"));
+    let [good, revoked] = [1, 2].map(|serial| folder.peer("peer", &["localhost"], serial));
+    // A certificate beside its own list is harmless.
+    folder.write("crl", &(list(&folder, &[]) + &folder.authority.pem));
+    let server = folder.with_revocation_list().unwrap();
+
+    folder.write("crl", &(list(&folder, &[2]) + &other.pem));
+    let error = folder.with_revocation_list().unwrap_err().to_string();
+    assert!(error.contains("crlFile") && error.contains("CN=other"));
+    server.reload().unwrap_err();
+    assert!(admits(&server, &good).await && !admits(&server, &revoked).await);
 }
