@@ -68,6 +68,25 @@ mod linux {
         fs::read(format!("/proc/{process}/cmdline")).ok()
     }
 
+    /// Returns paths to the files with this name that a process has open, or `None` if they cannot be listed.
+    pub(crate) fn open_files_named(process: Pid, name: &str) -> Option<Vec<PathBuf>> {
+        let mut found = Vec::new();
+        for entry in fs::read_dir(format!("/proc/{}/fd", process.as_raw_pid())).ok()? {
+            let link = entry.ok()?.path();
+            match fs::read_link(&link) {
+                Ok(target) if target.ends_with(name) => found.push(link),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return None,
+                _ => {}
+            }
+        }
+        Some(found)
+    }
+
+    /// Returns the working directory of a process.
+    pub(crate) fn working_directory(process: Pid) -> Option<PathBuf> {
+        fs::read_link(format!("/proc/{}/cwd", process.as_raw_pid())).ok()
+    }
+
     /// Returns a field of `/proc/PID/stat` after the name, by its number in `proc_pid_stat(5)`.
     fn stat_field(process: Pid, number: usize) -> Option<String> {
         // The process IDs in /proc are of no use if it belongs to another namespace.
@@ -168,6 +187,14 @@ mod other {
             output.status.success().then_some(value)
         };
         Some([column("comm=")?, column("args=")?].join(&0))
+    }
+
+    pub(crate) fn open_files_named(_: Pid, _: &str) -> Option<Vec<PathBuf>> {
+        None
+    }
+
+    pub(crate) fn working_directory(_: Pid) -> Option<PathBuf> {
+        None
     }
 
     pub(crate) fn is_zombie(_: Pid) -> bool {

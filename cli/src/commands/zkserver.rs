@@ -4,6 +4,8 @@
 //! what it says of the JVM and JMX is left out. The binary does this where it is called `zkServer.sh`, as in the image, and as
 //! `quorate zkserver` for the script of that name in the packages, which reads `java.env` before.
 
+mod pid_file;
+
 use std::env;
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -21,10 +23,11 @@ use quorate_server::config::{Config, Secret, Store, TlsSettings};
 use quorate_server::tls;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
+use self::pid_file::{Owner, lock_holder};
 use super::container;
 use super::serve::Serve;
 use crate::print;
-use crate::{Exit, Failure, OrFail as _, jvm_flags, logging, online};
+use crate::{Exit, Failure, OrFail as _, jvm_flags, logging};
 
 /// As long as the original looks whether the server has stayed.
 const START_LOOK: Duration = Duration::from_secs(1);
@@ -145,6 +148,13 @@ impl Place {
         Ok(container::load(&self.given()?)?.0.config)
     }
 
+    /// Returns the server that the PID file names, if any.
+    fn running(&self, config: &Config) -> Option<(Pid, Owner)> {
+        let (file, zoo_cfg) = (pid_file(config), self.zoo_cfg.as_deref());
+        let process = pid_file::Process::find(&file, zoo_cfg)?;
+        Some((process.pid, process.owner(&file, &config.data_dir, zoo_cfg)))
+    }
+
     fn start_here(&self) -> Result<Exit, Failure> {
         container::run(&self.given()?)
     }
@@ -155,8 +165,10 @@ impl Place {
         refuse_as_root(&config)?;
         print("Starting zookeeper ... ");
         let _lock = lock_out_other_starts();
-        let recognized =
-            running(&pid_file, self.zoo_cfg.as_deref()).map(|pid| pid.as_raw_nonzero().get());
+        let recognized = self
+            .running(&config)
+            .filter(|(_, owner)| *owner != Owner::Other);
+        let recognized = recognized.map(|(pid, _)| pid.as_raw_pid());
         if let Some(pid) = recognized.or_else(|| lock_holder(&pid_file, &config.data_dir)) {
             say!(std: "already running as process {pid}.");
             return Ok(Exit::Other);
@@ -210,7 +222,7 @@ impl Place {
         let open = || OpenOptions::new().append(true).create(true).open(output);
         let mut process = Process::new(&program);
         process
-            // The file may have any name, such as `quorate-0.3.1`, but `running` must recognize the process.
+            // The file may have any name, such as `quorate-0.3.1`, but `stop` must recognize the process.
             .arg0(program.with_file_name(SERVER_NAME))
             .args(self.arguments())
             .stdin(Stdio::null())
@@ -227,7 +239,14 @@ impl Place {
         let config = self.config()?;
         let pid_file = pid_file(&config);
         print("Stopping zookeeper ... ");
-        let Some(pid) = running(&pid_file, self.zoo_cfg.as_deref()) else {
+        let running = self.running(&config);
+        if let Some((pid, Owner::Unclear)) = running {
+            say!(std: "FAILED TO STOP");
+            let (pid, directory) = (pid.as_raw_pid(), config.data_dir.display());
+            bail!(Other: "process {pid} was started with this configuration file, but does not use {directory}: if it is this \
+                server, run `kill {pid}`; otherwise delete {}", pid_file.display());
+        }
+        let Some((pid, Owner::This)) = running else {
             if let Some(pid) = lock_holder(&pid_file, &config.data_dir) {
                 say!(std: "FAILED TO STOP");
                 let directory = config.data_dir.display();
@@ -246,7 +265,8 @@ impl Place {
         kill_process(pid, Signal::TERM)
             .map_err(|error| failure!(Other: "process {pid:?}: {error}"))?;
         let asked = Instant::now();
-        while running(&pid_file, self.zoo_cfg.as_deref()).is_some() {
+        // The server releases its directory before it exits.
+        while pid_file::Process::find(&pid_file, self.zoo_cfg.as_deref()).is_some() {
             if asked.elapsed() > STOP_LIMIT {
                 say!(std: "STILL STOPPING");
                 return Ok(Exit::Other);
@@ -370,60 +390,6 @@ fn pid_file(config: &Config) -> PathBuf {
     named.unwrap_or_else(|| config.data_dir.join("zookeeper_server.pid"))
 }
 
-fn read_pid(file: &Path) -> Option<i32> {
-    fs::read_to_string(file).ok()?.trim().parse().ok()
-}
-
-/// Returns the ID in `pid_file` if that process holds the lock of the data directory, and is not exiting.
-///
-/// Do not signal that process: the PID file and the lock file may both have been written in another PID namespace.
-fn lock_holder(pid_file: &Path, data_dir: &Path) -> Option<i32> {
-    let (pid, path) = (read_pid(pid_file)?, data_dir.join("lock"));
-    if read_pid(&path)? != pid || crate::platform::command_line(pid)?.is_empty() {
-        return None;
-    }
-    let locked = fs::File::open(&path).ok()?.try_lock_shared();
-    matches!(locked, Err(fs::TryLockError::WouldBlock)).then_some(pid)
-}
-
-/// The server that a pid file names. Another process may have got the number since.
-fn running(pid_file: &Path, zoo_cfg: Option<&Path>) -> Option<Pid> {
-    let pid = read_pid(pid_file)?;
-    let command = crate::platform::command_line(pid)?;
-    Pid::from_raw(pid).filter(|_| is_server(&String::from_utf8_lossy(&command), zoo_cfg))
-}
-
-/// Splits a command line into the program and its arguments.
-///
-/// Linux ends each word with NUL. Elsewhere, the program is followed by NUL and all words, separated by spaces.
-fn split_command(command: &str) -> Vec<OsString> {
-    let (program, rest) = command.split_once('\0').unwrap_or((command, ""));
-    let arguments = match rest.strip_suffix('\0') {
-        Some(rest) => Vec::from_iter(rest.split('\0')),
-        None => Vec::from_iter(rest.trim_start_matches(program).split(' ').skip(1)),
-    };
-    let words = [program].into_iter().chain(arguments);
-    words.map(OsString::from).collect()
-}
-
-/// Returns true if `command` runs a server. The same program also runs clients, and this script's other commands.
-fn is_server(command: &str, zoo_cfg: Option<&Path>) -> bool {
-    let words = online::flags_behind_the_verb(split_command(command));
-    let has = |word: &Path| words.iter().any(|it| Path::new(it) == word);
-    let program = words.first().and_then(|it| Path::new(it).file_name());
-    let program = program.and_then(|it| it.to_str());
-    match (program, words.get(1).and_then(|it| it.to_str())) {
-        (Some(SERVER_NAME | SCRIPT), Some("serve" | "container" | "etcd" | "dev")) => true,
-        (Some(SERVER_NAME), Some("zkserver")) | (Some(SCRIPT), _) => {
-            has(Path::new("start-foreground"))
-        }
-        (Some(SERVER_NAME), _) => false,
-        (_, Some("serve" | "container")) => zoo_cfg.is_some_and(has),
-        // Apache ZooKeeper, before the first start of this one.
-        _ => command.contains("QuorumPeerMain") || command.contains("ZooKeeperServerMain"),
-    }
-}
-
 /// Files that root makes in another user's folder are closed to that user's server.
 fn refuse_as_root(config: &Config) -> Result<(), Failure> {
     let owner = fs::metadata(&config.data_dir).map_or(0, |found| found.uid());
@@ -469,35 +435,4 @@ fn last_words(output: &Path) -> Option<String> {
         .rev()
         .find(|line| line.starts_with("quorate: "))?;
     Some(said.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Path, is_server};
-
-    #[test]
-    fn only_commands_that_serve_are_servers_in_the_formats_of_linux_and_ps() {
-        for (program, arguments, expected) in [
-            ("/opt/my apps/quorate", "container /conf/zoo.cfg", true),
-            ("quorate", "--server 1=zk1:2888:3888 serve other.cfg", true),
-            ("quorate", "etcd --name a", true),
-            ("quorate", "zkserver start-foreground", true),
-            ("zkServer.sh", "--config /conf start-foreground", true),
-            ("quorate-1.2.3", "serve /conf/zoo.cfg", true),
-            ("java", "-Xmx1g org.apache.QuorumPeerMain zoo.cfg", true),
-            ("quorate-1.2.3", "serve other.cfg", false),
-            ("quorate", "zkserver start", false),
-            ("zkServer.sh", "stop", false),
-            ("quorate", "--server zk1 lock /a -- quorate serve", false),
-            ("quorate", "lock /a -- zkServer.sh start-foreground", false),
-            ("quorate", "lock /a -- java QuorumPeerMain", false),
-        ] {
-            let on_linux = format!("{program}\0{}\0", arguments.replace(' ', "\0"));
-            for command in [on_linux, format!("{program}\0{program} {arguments}")] {
-                let found = is_server(&command, Some(Path::new("/conf/zoo.cfg")));
-                assert_eq!(found, expected, "{command:?}");
-            }
-        }
-        assert!(!is_server("", None), "a process that is exiting");
-    }
 }

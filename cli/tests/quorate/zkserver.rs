@@ -300,6 +300,64 @@ fn stop_ends_a_server_that_runs_in_the_foreground() {
     assert_stop_ends(&installed, server);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_pid_file_that_names_another_server_is_stale() {
+    let (installed, other) = (Installed::new(), Installed::new());
+    said(&other.run(&["start"]), 0);
+    until("it serves", || other.run(&["status"]).status.success());
+    fs::create_dir(installed.path("data")).expect("a directory");
+    let pid = fs::read(other.path("data/zookeeper_server.pid")).expect("a pid file");
+    for verb in ["stop", "start"] {
+        for file in ["data/zookeeper_server.pid", "data/lock"] {
+            fs::write(installed.path(file), &pid).expect("a file");
+        }
+        said(&installed.run(&[verb]), 0);
+        said(&other.run(&["status"]), 0);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn stop_fails_if_the_configuration_names_another_directory_than_its_server_holds() {
+    let installed = Installed::new();
+    said(&installed.run(&["start"]), 0);
+    until("it serves", || installed.run(&["status"]).status.success());
+    let mut stop = installed.command(&["stop"]);
+    stop.env("ZOOPIDFILE", installed.path("data/zookeeper_server.pid"))
+        .env("QUORATE_DATA_DIR", installed.path("moved"));
+    assert_names(&said(&stop.output().expect("it runs"), 1), &["moved"]);
+    assert!(said(&installed.run(&["stop"]), 0).contains("STOPPED"));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn stop_ends_a_starting_server_only_if_it_has_this_configuration() {
+    let (installed, other) = (Installed::new(), Installed::new());
+    // Opening a FIFO without a writer blocks, so the server never reaches its data directory.
+    let fifo = installed.path("fifo");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU).expect("a FIFO");
+    let mut server = isolated(env!("CARGO_BIN_EXE_quorate"))
+        .args(["serve", "zoo.cfg", "--super-digest-file", text(&fifo)])
+        .current_dir(installed.folder.path())
+        .spawn()
+        .expect("the server starts");
+    let command_line = format!("/proc/{}/cmdline", server.id());
+    until("it runs", || {
+        fs::read(&command_line).is_ok_and(|it| !it.is_empty())
+    });
+    let [by_other, by_own] = [&other, &installed].map(|it| {
+        fs::write(it.path("pid"), server.id().to_string()).expect("a file");
+        let mut stop = it.command(&["stop"]);
+        stop.env("ZOOPIDFILE", it.path("pid")).output()
+    });
+    server.kill().expect("the server is a child");
+    let status = server.wait().expect("the server exits");
+    assert!(!said(&by_other.expect("it runs"), 0).contains("STOPPED"));
+    assert!(said(&by_own.expect("it runs"), 0).contains("STOPPED"));
+    assert_eq!(status.signal(), Some(Signal::TERM.as_raw()));
+}
+
 #[test]
 fn concurrent_starts_leave_one_server_that_stop_finds() {
     let installed = Installed::new();
