@@ -82,6 +82,7 @@ pub mod metrics {
 /// The items that Quorate's own crates share. They have no stable API and may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::bootstrap::files::etcd::verify_etcd_data;
     pub use crate::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
     pub use crate::bootstrap::files::zookeeper::note_exported;
     pub use crate::bootstrap::files::zookeeper_fence::{

@@ -38,6 +38,12 @@ pub(crate) struct Cli {
     pub(crate) ending: Arc<Ending>,
 }
 
+/// Returns the output format that `matches` select, without reading any context.
+pub(super) fn output(matches: &ArgMatches) -> Result<Output, Failure> {
+    let shared = Shared::from_arg_matches(matches).or_fail(Exit::Usage)?;
+    Ok(Output::new(&shared.wanted, &shared.colored))
+}
+
 impl Cli {
     /// `matches` are those of a command that has [`Shared`].
     pub(crate) fn new(matches: &ArgMatches) -> Result<Self, Failure> {

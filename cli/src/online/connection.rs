@@ -128,7 +128,7 @@ impl Options {
                     server_name: given.server_name.filter(|_| is_flag("server_name")),
                     ..given
                 };
-                contexts::named(&name)?
+                contexts::named_with(&name, given.server.clone())?
             }
             (_, Some(_)) => Context::default(),
             (Some(name), None) => contexts::named(&name)?,

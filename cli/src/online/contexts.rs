@@ -121,8 +121,17 @@ impl<'de> Deserialize<'de> for File {
 }
 
 pub(super) fn named(name: &str) -> Result<Context, Failure> {
+    named_with(name, None)
+}
+
+/// Like [`named`], but `server` replaces the context's own, which it may then lack.
+pub(super) fn named_with(name: &str, server: Option<String>) -> Result<Context, Failure> {
     let (path, mut file) = read()?;
-    if let Some(context) = file.contexts.remove(name) {
+    if let Some(mut context) = file.contexts.remove(name) {
+        context.server = server.or(context.server);
+        if context.server.is_none() {
+            bail!(Usage: "{}: the context {name} has no server: add a line such as server = \"zk1:2181\" to it", path.display());
+        }
         return Ok(context.with_home());
     }
     let names: Vec<_> = file.contexts.keys().map(String::as_str).collect();

@@ -3,9 +3,8 @@
 use quorate_server::storage::file::replace;
 use serde::Serialize;
 
-use super::Cli;
 use super::contexts;
-use super::output::{Row, cell, columns};
+use super::output::{Output, Row, cell, columns};
 use crate::Failure;
 
 /// List named connection contexts, or select the current one
@@ -20,7 +19,7 @@ use crate::Failure;
         ca = \"~/prod/ca.pem\"\n  \
         cert = \"~/prod/me.pem\"\n  \
         auth = \"@~/prod/credentials\"\n\n\
-        A context accepts the keys server, auth, ca, cert, key, server-name and any-host-name, which correspond to \
+        A context needs server, and accepts auth, ca, cert, key, server-name and any-host-name. The keys correspond to \
         the flags of the same names."
 )]
 pub(crate) struct Contexts {
@@ -43,7 +42,7 @@ fn mark(is: bool) -> &'static str {
     if is { "yes" } else { "-" }
 }
 
-pub(super) fn run(cli: &Cli, given: &Contexts) -> Result<(), Failure> {
+pub(super) fn run(output: &Output, given: &Contexts) -> Result<(), Failure> {
     if let Some(name) = &given.r#use {
         contexts::named(name)?;
         choose(name)?;
@@ -63,7 +62,7 @@ pub(super) fn run(cli: &Cli, given: &Contexts) -> Result<(), Failure> {
             tls: context.ca.is_some(),
         })
         .collect();
-    cli.output.rows(&lines)
+    output.rows(&lines)
 }
 
 /// Changes one line, and leaves all others as they were written.

@@ -95,7 +95,8 @@ pub(crate) fn run_shell(given: &Shell, matches: &ArgMatches) -> Result<Exit, Fai
 }
 
 pub(crate) fn run_contexts(given: &Contexts, matches: &ArgMatches) -> Result<(), Failure> {
-    with_session(matches, async |cli| contexts_command::run(cli, given))
+    // An unusable current context must not prevent the choice of another.
+    contexts_command::run(&cli::output(matches)?, given)
 }
 
 pub(crate) fn run_perf(given: &Perf, matches: &ArgMatches) -> Result<Exit, Failure> {

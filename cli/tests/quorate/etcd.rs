@@ -468,7 +468,9 @@ fn a_check_does_not_count_members_that_only_etcds_data_can_tell() {
     };
     assert!(warns(&["a"]));
     fs::create_dir_all(lab.path("a.etcd/member/snap")).unwrap();
-    fs::write(lab.path("a.etcd/member/snap/db"), "").unwrap();
+    // A running etcd locks its database.
+    let database = File::create(lab.path("a.etcd/member/snap/db")).unwrap();
+    database.lock().unwrap();
     assert!(!warns(&["a", "b", "c"]));
     // The flag of a cluster's first member often names only that member.
     assert!(!warns(&["a"]));

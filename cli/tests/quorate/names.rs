@@ -306,3 +306,15 @@ fn control_characters_in_names_are_escaped_in_metrics_and_watch_listings() {
         );
     }
 }
+
+#[test]
+fn the_list_of_all_locks_fails_if_an_acl_hides_a_part_of_the_tree() {
+    let mut fixture = Fixture::new();
+    fixture.start();
+    said(&fixture.run("create /private"), 0);
+    said(&fixture.run("who"), 0);
+    said(&fixture.run("acl set /private ip:192.0.2.1:r --yes"), 0);
+    assert_names(&said(&fixture.run("who"), 9), &["--auth"]);
+    let config = text(&fixture.server.config()).to_owned();
+    said(&fixture.run(&format!("who --admin {config}")), 0);
+}

@@ -76,3 +76,16 @@ fn what_is_said_more_directly_decides_which_servers_are_meant() {
         assert_has(&done.stderr, &format!("running at 127.0.0.1:{port},"));
     }
 }
+
+#[test]
+fn a_context_without_a_server_is_refused_unless_a_flag_names_one() {
+    let folder = contexts("current = \"prod\"\n[prod]\n[dev]\nserver = \"127.0.0.1:1\"\n");
+    for line in ["get /", "get / --context prod", "contexts --use prod"] {
+        let done = with(&folder, &format!("{line} --timeout 100ms"), &[]);
+        assert_eq!(done.code, Some(2), "{line}: {}", done.stderr);
+        assert_has(&done.stderr, "contexts.toml");
+    }
+    let get = "get / --timeout 100ms --context prod --server 127.0.0.1:1";
+    assert_eq!(with(&folder, get, &[]).code, Some(8));
+    assert_eq!(with(&folder, "contexts --use dev", &[]).code, Some(0));
+}

@@ -156,6 +156,28 @@ fn a_running_or_restarted_etcd_in_the_directory_stops_the_start() {
 }
 
 #[test]
+fn check_fails_on_the_damaged_log_of_a_stopped_etcd() {
+    let (mut a, flags) = one(Etcd);
+    for key in ["first", "damaged-key", "last"] {
+        put(&a, key);
+    }
+    a.kill();
+    let check = format!("{flags} --check");
+    let checked = a.refusal(Quorate, &check);
+    assert!(checked.success, "{checked:?}");
+
+    let log = a.path("data/member/wal/0000000000000000-0000000000000000.wal");
+    let mut bytes = fs::read(&log).unwrap();
+    let at = bytes.windows(11).position(|it| it == b"damaged-key");
+    bytes[at.unwrap()] ^= 1;
+    fs::write(&log, bytes).unwrap();
+    let checked = a.refusal(Quorate, &check);
+    assert_eq!(checked.code, Some(3), "{checked:?}");
+    assert_has(&checked.stderr, ".wal");
+    assert!(!a.path("data/proxy").exists());
+}
+
+#[test]
 fn a_snapshot_restores_into_etcd_and_a_restored_directory_into_quorate() {
     let (a, _) = one(Quorate);
     a.gateway

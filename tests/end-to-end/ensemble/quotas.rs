@@ -10,18 +10,18 @@ use quorate_tests::server::quorate_binary;
 use crate::ensemble::members::wait_for_vote;
 use crate::ensemble::scene::ours;
 
-/// Runs a command that succeeds against server 1, and returns its standard error.
-fn warnings(ensemble: &Ensemble, words: &str) -> String {
+/// Runs a command against server 1, checks its exit code, and returns its standard error.
+fn warnings(ensemble: &Ensemble, words: &str, code: i32) -> String {
     let mut command = isolated(quorate_binary().unwrap());
     command.args(words.split(' '));
     command.arg(format!("--server={}", ensemble.address(1)));
     let done = run(command, "", Duration::from_secs(60)).unwrap();
-    assert!(done.success, "{done:?}");
+    assert_eq!(done.code, Some(code), "{done:?}");
     done.stderr
 }
 
 #[test]
-fn a_hard_limit_warns_about_each_server_that_does_not_enforce_it() {
+fn setting_a_hard_limit_fails_and_names_each_server_that_does_not_enforce_it() {
     let Some(ensemble) = ours(3) else {
         return;
     };
@@ -37,7 +37,7 @@ fn a_hard_limit_warns_about_each_server_that_does_not_enforce_it() {
         "quota set /a --hard-count none",
         "quota get /a",
     ] {
-        assert_eq!(warnings(&ensemble, words), "", "{words}");
+        assert_eq!(warnings(&ensemble, words, 0), "", "{words}");
     }
     let hard = [
         "quota set /a --hard-count 5",
@@ -46,7 +46,8 @@ fn a_hard_limit_warns_about_each_server_that_does_not_enforce_it() {
         "quota get",
     ];
     for words in hard {
-        let warning = warnings(&ensemble, words);
+        // `quota get` shows that the limits were stored nevertheless.
+        let warning = warnings(&ensemble, words, words.contains("set").into());
         assert!(warning.contains("enforceQuota"), "{words}: {warning}");
         for id in ensemble.ids() {
             let is_named = warning.contains(&ensemble.address(id).to_string());
@@ -56,6 +57,6 @@ fn a_hard_limit_warns_about_each_server_that_does_not_enforce_it() {
     ensemble.stop(3).unwrap();
     ensemble.start().unwrap();
     for words in hard {
-        assert_eq!(warnings(&ensemble, words), "", "{words}");
+        assert_eq!(warnings(&ensemble, words, 0), "", "{words}");
     }
 }

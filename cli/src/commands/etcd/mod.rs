@@ -42,7 +42,8 @@ pub(crate) const PROGRAM: &str = "etcd";
     The server takes etcd's place: if the data directory has the data of a stopped etcd member, the first start migrates it. \
     The same happens when the binary is called etcd, for example through a symbolic link.\n\n\
     A flag that has no effect is logged. An unknown flag, or one that Quorate cannot honour, is an error. --check runs \
-    the checks of a start, changes nothing, and estimates the memory for etcd's data, so it can run while etcd does. --set KEY=VALUE \
+    the checks of a start, changes nothing, and estimates the memory for etcd's data, so it can run while etcd does. It \
+    also verifies a stopped etcd's database and log. --set KEY=VALUE \
     sets any key of zoo.cfg, and can be repeated. The ZooKeeper port is closed unless you set \
     quorate.zookeeperPortEnabled=true. Unless you set admin.enableServer, the admin port serves only local commands, such as \
     'quorate limits --admin DATA_DIR'.\n\n\
@@ -71,7 +72,7 @@ pub(crate) fn run(arguments: Vec<OsString>) -> Result<Exit, Failure> {
     serve_or_check(&flags)
 }
 
-/// `--check` takes the same steps as a start, and ends where that would contact a peer or open the data.
+/// `--check` takes the same steps as a start, and ends where that would contact a peer or change the data.
 fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
     let (given, is_check) = (log::serve_options(flags)?, flags.is_on("check")?);
     // A check keeps its links to certificates out of the data directory.
@@ -111,6 +112,11 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
         quorate_server::internal::check_access(&full).map_err(|error| {
             Failure::new(Exit::DataDirectory, super::check::access::explain(&error))
         })?;
+        let is_verified =
+            quorate_server::internal::verify_etcd_data(data_dir, &full.config.log_dir);
+        if !is_verified.or_fail(Exit::DataDirectory)? {
+            say!(std: "etcd is running, so its data files were not checked: check again once it has stopped");
+        }
         for warning in warnings
             .iter()
             .filter(|it| !assumed.is_about_placeholder(it))
@@ -118,8 +124,7 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
             say!(std: "WARNING: {warning}");
         }
         say!(std: "{}", memory::describe(data_dir));
-        say!(std: "file permissions were checked for user {}; `quorate check {}` checks the data files",
-            super::check::access::user_name(), data_dir.display());
+        say!(std: "file permissions were checked for user {}", super::check::access::user_name());
         say!(std: "the flags are valid");
         return Ok(Exit::Graceful);
     }

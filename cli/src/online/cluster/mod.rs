@@ -22,5 +22,5 @@ mod usage;
 mod words;
 
 pub(super) use self::clients::clients;
-pub(super) use self::enforcement::warn_of_unenforced_quotas;
+pub(super) use self::enforcement::unenforced_quotas;
 pub(super) use self::words::hexadecimal;

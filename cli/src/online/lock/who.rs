@@ -35,8 +35,9 @@ use crate::online::verb::*;
     Without PATH, the command walks the whole tree. With --admin, it reads the server's index instead, which also has \
     etcd's locks and Kubernetes' Leases. Paths in the index and in the history include any chroot.\n\n\
     Exit codes:\n  \
-    0  PATH is a lock, semaphore or election, whether held or not\n  \
-    6  PATH does not exist, or is not recognized as one of these")]
+    0  PATH is a lock, semaphore or election, whether held or not; or the list is complete\n  \
+    6  PATH does not exist, or is not recognized as one of these\n  \
+    9  an ACL hides PATH, or a part of the tree, so that the list may be incomplete")]
 pub(crate) struct Who {
     /// Lock, semaphore or election of any common library or system; or etcd:NAME [default: all]
     #[arg(id = "PATH")]
@@ -105,18 +106,23 @@ pub(crate) async fn run(cli: &Cli, given: &Who) -> Result<(), Failure> {
 }
 
 async fn list_all(cli: &Cli, place: Option<&Path>) -> Result<(), Failure> {
-    let mut listed = match place {
-        Some(place) => of_index(cli, place, "").await?,
+    let (mut listed, denied) = match place {
+        Some(place) => (of_index(cli, place, "").await?, 0),
         None => of_tree(cli).await?,
     };
     add_clients(cli, listed.iter_mut().map(|it| &mut it.shown).collect()).await;
-    if listed.is_empty() {
+    if listed.is_empty() && denied == 0 {
         say("no locks are held and no elections have a leader");
     }
-    cli.output.rows(&listed)
+    cli.output.rows(&listed)?;
+    if denied > 0 {
+        bail!(Denied: "the ACLs of {denied} znodes hide them, so locks may be missing: authenticate with --auth, or use --admin");
+    }
+    Ok(())
 }
 
-async fn of_tree(cli: &Cli) -> Result<Vec<Listed>, Failure> {
+/// Also returns the number of znodes that the client may not read.
+async fn of_tree(cli: &Cli) -> Result<(Vec<Listed>, usize), Failure> {
     let client = cli.client().await?;
     let found = scan(client, "/", usize::MAX, |_| {}).await?;
     let (mut listed, mut denied) = (Vec::new(), found.denied);
@@ -137,12 +143,7 @@ async fn of_tree(cli: &Cli) -> Result<Vec<Listed>, Failure> {
             shown,
         }));
     }
-    if denied > 0 {
-        say(&format!(
-            "the ACLs of {denied} znodes hide them, so locks may be missing: authenticate with --auth"
-        ));
-    }
-    Ok(listed)
+    Ok((listed, denied))
 }
 
 /// A page of the admin command `locks`.

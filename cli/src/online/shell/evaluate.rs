@@ -166,7 +166,7 @@ impl Session {
         match verb {
             Verb::Shared(verb) => verb.run(&cli).await,
             Verb::Perf(given) => perf::run(&cli, &given).await,
-            Verb::Contexts(given) => contexts_command::run(&cli, &given).map(Exit::from),
+            Verb::Contexts(given) => contexts_command::run(&cli.output, &given).map(Exit::from),
         }
     }
 

@@ -59,7 +59,7 @@ fn a_restore_beyond_a_hard_quota_or_a_prefix_limit_adds_nothing() {
     scene.out("rm -r -y /app/q", 0);
     scene.out("kv del /k/ --prefix -y", 0);
     let admin = format!("--admin {} --auth {ROOT}", scene.admin);
-    scene.out("quota set /app --hard-count 3", 0);
+    scene.out("quota set /app --hard-count 3", 1);
     let undo = |path| {
         format!(
             "undo {path} --from $/zoo.cfg --before {} -y",
@@ -96,8 +96,8 @@ fn a_restore_that_fits_a_limit_only_after_it_has_shrunk_a_value_is_complete() {
         scene.out(&format!("{verb} {top}/z {long}"), 0);
     }
     let admin = format!("--admin {} --auth {ROOT}", scene.admin);
-    scene.out("quota set /app --hard-bytes 1300", 0);
     scene.out(&format!("limits enforce-quotas on {admin}"), 0);
+    scene.out("quota set /app --hard-bytes 1300", 0);
     scene.out(&format!("limits set --prefix /k/ --bytes 1300 {admin}"), 0);
     let moment = scene.json("undo /app --from $/zoo.cfg", 0)[0]["zxid"].clone();
     for path in ["/app", "etcd:/k/"] {
@@ -127,8 +127,8 @@ fn a_restore_that_fits_a_limit_only_after_its_deletes_is_complete() {
     scene.out("kv del /k/ --prefix -y", 0);
     fill("new");
     let admin = format!("--admin {} --auth {ROOT}", scene.admin);
-    scene.out("quota set /app --hard-count 5", 0);
     scene.out(&format!("limits enforce-quotas on {admin}"), 0);
+    scene.out("quota set /app --hard-count 5", 0);
     scene.out(&format!("limits set --prefix /k/ --keys 4 {admin}"), 0);
     for path in ["/app", "etcd:/k/"] {
         let moment = moment.as_str().unwrap();

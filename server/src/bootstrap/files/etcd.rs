@@ -19,7 +19,7 @@ use crate::bootstrap::contact::etcd_history::EtcdHistory;
 use crate::bootstrap::files::source::{backup_id, contents, contents_at};
 use crate::bootstrap::rules::origin::{self, Kind, Source};
 use crate::config::{Role, Settings};
-use crate::storage::{StorageError, file};
+use crate::storage::{DataDir, StorageError, file};
 
 /// etcd 3.4 to 3.7 refuse a data directory that has an entry of this name beside `member`.
 const FENCE: &str = "proxy";
@@ -217,6 +217,32 @@ pub(crate) fn preview(
     Ok(Some(format!(
         "this is the data of an etcd member, with {keys} keys at revision {revision}; the first start migrates it"
     )))
+}
+
+/// Reads a stopped member's database and log as a first start would, and changes nothing. Returns false if etcd is running,
+/// so that they cannot be read.
+///
+/// # Errors
+///
+/// The reason why a start would refuse the data.
+pub fn verify_etcd_data(data_dir: &Path, log_dir: &Path) -> Result<bool, StorageError> {
+    if DataDir::is_used(data_dir) || is_migrated(data_dir) || !has_database(data_dir)? {
+        return Ok(true);
+    }
+    let stopped = StoppedMember::open_with_wal_dir(data_dir, &find_wal_dir(data_dir, log_dir));
+    let loaded = stopped.and_then(|stopped| {
+        let mut members = stopped.members().iter();
+        // A start does not load a learner's keys.
+        match members.any(|it| it.id == stopped.member_id() && it.is_learner) {
+            true => Ok(()),
+            false => stopped.load().map(drop),
+        }
+    });
+    match loaded {
+        Ok(()) => Ok(true),
+        Err(quorate_etcd_files::Error::InUse { .. }) => Ok(false),
+        Err(error) => Err(unreadable(data_dir, &error)),
+    }
 }
 
 pub(crate) fn is_migrated(data_dir: &Path) -> bool {

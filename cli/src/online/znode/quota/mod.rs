@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use self::limits::{Limits, NONE};
 use super::records;
-use crate::online::cluster::warn_of_unenforced_quotas;
+use crate::online::cluster::unenforced_quotas;
 use crate::online::is_system;
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
@@ -22,7 +22,7 @@ const USED: &str = "zookeeper_stats";
 #[command(
     disable_help_subcommand = true,
     after_help = "Servers enforce hard limits only with enforceQuota=true, or after 'quorate limits enforce-quotas \
-        on'. These are the same quotas that zkCli's listquota shows.\n\n\
+        on'. If a Quorate server does not, 'set' stores a hard limit but exits with 1. These are the same quotas that zkCli's listquota shows.\n\n\
         Examples:\n  \
         quorate quota set /app --count 1000 --hard-bytes 10000000\n  \
         quorate quota get /app\n  \
@@ -109,8 +109,11 @@ pub(crate) async fn run(cli: &Cli, given: &Verb) -> Result<(), Failure> {
             false
         }
     };
-    if has_hard_limit {
-        warn_of_unenforced_quotas(cli).await;
+    if has_hard_limit && let Some(problem) = unenforced_quotas(cli).await {
+        if matches!(given, Verb::Set { .. }) {
+            bail!(Other: "the quota is stored, but {problem}");
+        }
+        say!(err: "warning: {problem}");
     }
     Ok(())
 }
