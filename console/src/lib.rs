@@ -45,6 +45,7 @@ use tokio::sync::Semaphore;
 
 pub use self::failure::{Failure, Status};
 pub use self::host::{Context, Glance, Host, Member};
+pub use self::login::login_link;
 use self::logins::Logins;
 use self::page::Shown;
 use self::routes::{FILES, ROUTES, VIEWS, View};
@@ -65,9 +66,15 @@ const PAUSE_FACTOR: u32 = 150;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
 
+/// Returns true if a server with this configuration has a console.
+pub fn is_enabled(config: &Config) -> bool {
+    let admin = &config.admin;
+    admin.address.is_some() && admin.console_enabled && admin.command_url != "/console"
+}
+
 /// Returns the console's routes, for [`AdminPort::open_with`](quorate_server::admin::port::AdminPort::open_with).
 pub fn pages(handle: AdminHandle, config: &Config, host: impl Host) -> Router {
-    if !config.admin.console_enabled || config.admin.command_url == "/console" {
+    if !is_enabled(config) {
         return Router::new();
     }
     let port = config.admin.address.map_or(0, |address| address.port());

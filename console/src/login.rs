@@ -26,8 +26,17 @@ pub(crate) fn cookie(visit: &Visit, value: &str) -> [(header::HeaderName, String
     )]
 }
 
+/// Returns a link that logs its visitor in. `url` is the admin port's, and `key` is the server's local key.
+pub fn login_link(url: &str, key: &str) -> String {
+    format!("{url}/console/login?key={key}")
+}
+
+/// Follows a [`login_link`], or shows the form.
 pub(crate) async fn form(visit: Visit) -> Response {
-    page::still(&visit, "Log in", &fields(&visit, None)).into_response()
+    match visit.value("key") {
+        Some(key) => admit(&visit, "", key).await,
+        None => page::still(&visit, "Log in", &fields(&visit, None)).into_response(),
+    }
 }
 
 fn fields(visit: &Visit, refusal: Option<&str>) -> Markup {
@@ -51,7 +60,11 @@ pub(crate) async fn log_in(mut visit: Visit, request: Request) -> Response {
         Ok(form) => visit.add_values(&form),
         Err(rejection) => return rejection.into_response(),
     }
-    let (user, password) = (visit.text("user").trim(), visit.text("password"));
+    admit(&visit, visit.text("user").trim(), visit.text("password")).await
+}
+
+/// Begins a login and redirects to `next`, or shows the form again. Without a user, the password is the local key.
+async fn admit(visit: &Visit, user: &str, password: &str) -> Response {
     let (user, authorization) = match user {
         // The file has an address before the key.
         "" => (
@@ -75,18 +88,14 @@ pub(crate) async fn log_in(mut visit: Visit, request: Request) -> Response {
     };
     if let Err(why) = admitted {
         let fields = fields(
-            &visit,
+            visit,
             Some(&format!(
                 "{why}: the password or key is wrong, or the user is not an administrator."
             )),
         );
-        return (
-            StatusCode::FORBIDDEN,
-            page::still(&visit, "Log in", &fields),
-        )
-            .into_response();
+        return (StatusCode::FORBIDDEN, page::still(visit, "Log in", &fields)).into_response();
     }
-    let cookie = cookie(&visit, &visit.console.logins.begin(user, authorization));
+    let cookie = cookie(visit, &visit.console.logins.begin(user, authorization));
     // Behind "./" it leads to no other host.
     let next =
         Some(visit.text("next")).filter(|next| next.bytes().all(|byte| byte.is_ascii_graphic()));

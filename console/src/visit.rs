@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use quorate_client::environment::{Connection, Connector, Pending};
 use quorate_client::{Client, Host, OnExpiry, SessionId};
 use quorate_protocol::{Id, Response, ZnodePath};
@@ -29,7 +29,7 @@ use crate::text::escaped;
 /// How long a view waits for its session.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// What a page requires of a visitor, short of a login.
+/// What a view requires of a visitor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Needs {
     Nothing,
@@ -48,7 +48,6 @@ pub(crate) struct Visit {
     pub(crate) cookie: Option<String>,
     pub(crate) login: Option<Login>,
     pub(crate) is_from_another_site: bool,
-    is_nearby: bool,
     identities: Vec<Id>,
     client: OnceCell<Client>,
 }
@@ -88,7 +87,6 @@ impl FromRequestParts<Arc<Console>> for Visit {
             cookie,
             login: login.filter(|_| proved.is_some()),
             is_from_another_site: site.is_some_and(|site| site != "same-origin" && site != "none"),
-            is_nearby: is_nearby(peer.address, &parts.headers),
             identities: proved
                 .into_iter()
                 .flatten()
@@ -99,25 +97,6 @@ impl FromRequestParts<Arc<Console>> for Visit {
         visit.add_values(parts.uri.query().unwrap_or_default().as_bytes());
         Ok(visit)
     }
-}
-
-/// A proxy on this machine speaks for others, and so does a page whose name has been made to lead here.
-fn is_nearby(peer: SocketAddr, headers: &HeaderMap) -> bool {
-    let host = headers
-        .get(header::HOST)
-        .and_then(|host| host.to_str().ok())
-        .unwrap_or_default();
-    let name = host
-        .rsplit_once(':')
-        .filter(|(_, port)| !port.ends_with(']'))
-        .map_or(host, |(name, _)| name);
-    let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
-    let is_passed_on = ["forwarded", "x-forwarded-for", "x-real-ip", "via"]
-        .iter()
-        .any(|it| headers.contains_key(*it));
-    peer.ip().is_loopback()
-        && !is_passed_on
-        && (name == "localhost" || address.is_ok_and(|it| it.is_loopback()))
 }
 
 impl Visit {
@@ -164,11 +143,10 @@ impl Visit {
         self.login.is_some() && !self.cookie.as_ref().is_some_and(is_valid)
     }
 
-    /// Without a login the tree is only for who could read it at the client port as well.
+    /// Requires a login, even from a loopback address, which may be a proxy's.
     pub(crate) fn may_read(&self) -> Result<Arc<Services>, Failure> {
         let server = self.server()?;
-        let is_open = !server.config.tls.secure_clients_only && server.authentication.lets_in(&[]);
-        match self.login.is_some() || self.is_nearby && is_open {
+        match self.login.is_some() {
             true => Ok(server),
             false => Err(failure!(Denied: "This page requires a login")),
         }
@@ -306,31 +284,5 @@ impl Connector for Inside {
                     as Box<dyn Connection>,
             )
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nearby_is_who_is_on_this_machine_and_speaks_for_nobody_else() {
-        for (peer, host, more, expected) in [
-            ("127.0.0.1:1", "localhost:8080", "accept", true),
-            ("[::1]:1", "[::1]:8080", "accept", true),
-            ("[::1]:1", "[::1]", "accept", true),
-            ("127.0.0.1:1", "127.0.0.1:8080", "x-forwarded-for", false),
-            ("127.0.0.1:1", "localhost.example:8080", "accept", false),
-            ("192.0.2.1:1", "localhost:8080", "accept", false),
-        ] {
-            let mut headers = HeaderMap::new();
-            headers.insert("host", host.parse().unwrap());
-            headers.insert(more, "x".parse().unwrap());
-            assert_eq!(
-                is_nearby(peer.parse().unwrap(), &headers),
-                expected,
-                "{peer} {host} {more}"
-            );
-        }
     }
 }

@@ -254,11 +254,11 @@ tests:
           - exp_labels: { severity: warning, job: zookeeper, directory: /leader }
             exp_annotations:
               summary: "/leader lost its leader or holder 6 times in ten minutes"
-              description: "Run quorate who --history with this path to see the causes."
+              description: "Run quorate who --history with this path, or with --admin if the path is hidden, to see the causes."
       - eval_time: 1m
         alertname: QuorateLockHasTwoHolders
         exp_alerts:
           - exp_labels: { severity: critical, job: zookeeper, directory: /lock }
             exp_annotations:
               summary: "/lock has several holders"
-              description: "Their libraries do not wait for each other. Run quorate who with this path, and give all clients one naming scheme."
+              description: "Their libraries do not wait for each other. Run quorate who with this path, or with --admin if the path is hidden, and give all clients one naming scheme."

@@ -294,8 +294,8 @@ fn hard_quotas_can_be_enforced_without_a_restart() {
     assert_eq!(codes(&mut client, &[create("/q", b"", PERSISTENT)]), [0]);
     for (state, expected) in [("on", OVER_QUOTA), ("off", 0)] {
         limits(&ensemble, &format!("enforce-quotas {state}"));
-        let warning = quorate(&ensemble, "quota set /q --hard-count 1").stderr;
-        assert_eq!(warning.is_empty(), state == "on", "{warning}");
+        let done = quorate(&ensemble, "quota set /q --hard-count 1");
+        assert_eq!(done.success, state == "on", "{done:?}");
         assert_eq!(
             client.ask(&create("/q/a", b"", PERSISTENT)).code(),
             expected
@@ -431,8 +431,12 @@ fn top_and_the_metrics_show_the_users_and_namespaces_of_all_servers() {
             && has(&usage["namespaces"], "namespace", "etcd:/registry/pods");
         is_complete.then_some(()).ok_or(top.stdout)
     });
+    let admin = SocketAddr::new(ensemble.address(1).ip(), 8080);
+    let cookie = http::log_in(admin, &ensemble.data_dir(1)).unwrap();
     until(|| {
-        let console = page(&ensemble, 1, "/console/usage");
+        let console = http::ask(admin, "/console/usage", &cookie, None)
+            .unwrap()
+            .body;
         console.contains("digest:ann").then_some(()).ok_or(console)
     });
 }
@@ -570,6 +574,13 @@ fn even_the_superuser_cannot_store_invalid_limits() {
         Request::Multi(vec![MultiOp::SetData(set_record(LIMITS, b"[1]", -1))]),
     ];
     assert_eq!(codes(&mut superuser, &requests), [invalid; 2]);
+    let valid = r#"{"enforce_quotas":true,"limits":[{"scope":"path","name":"/b","resource":"requests","soft":false,"value":1}]}"#;
+    for name in ["enforce_quotas", "limits", "path", "requests", "soft"] {
+        let misspelt = set_data(LIMITS, valid.replace(name, &name[1..]).as_bytes(), -1);
+        assert_eq!(codes(&mut superuser, &[misspelt]), [invalid], "{name}");
+    }
+    let valid = set_data(LIMITS, valid.as_bytes(), -1);
+    assert_eq!(codes(&mut superuser, &[valid]), [0]);
     assert_eq!(limits(&ensemble, "ls").as_array().unwrap().len(), 1);
     assert_eq!(metric(&ensemble, 1, "quorate_limits_invalid"), 0);
     assert_eq!(codes(&mut superuser, &[set_data(LIMITS, b"{}", -1)]), [0]);

@@ -4,6 +4,7 @@ mod settings;
 mod signals;
 
 use std::convert::Infallible;
+use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use quorate_etcd::EtcdPort;
@@ -34,13 +35,24 @@ pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     let _flush = logging::start(&given.log)?;
     let loaded =
         FullConfig::load(given.zoo_cfg.as_deref(), &overrides(given)?).or_fail(Exit::Usage)?;
-    run_with(given, loaded)
+    // The link has the superuser's rights, so it must not reach a log.
+    let prints_link = std::io::stdout().is_terminal();
+    run_server(given, loaded, prints_link)
 }
 
 /// As [`run`], with a configuration that was loaded in another way. Log lines have a place already.
 pub(super) fn run_with(
     given: &Serve,
+    loaded: (FullConfig, Vec<ConfigWarning>),
+) -> Result<Exit, Failure> {
+    // A container's terminal is recorded as its log.
+    run_server(given, loaded, false)
+}
+
+fn run_server(
+    given: &Serve,
     (full, warnings): (FullConfig, Vec<ConfigWarning>),
+    prints_link: bool,
 ) -> Result<Exit, Failure> {
     // `zkServer.sh` gets here without it, because the processes that it starts would inherit the setting.
     allocator::begin_small();
@@ -58,7 +70,7 @@ pub(super) fn run_with(
         .map_err(|error| failure!(Other: "cannot start worker threads: {error}"))?;
     let ended = runtime.block_on(async {
         tokio::select! {
-            ended = serve(full, given) => ended,
+            ended = serve(full, given, prints_link) => ended,
             never = allocator::grow() => match never {},
         }
     });
@@ -97,7 +109,7 @@ fn threads_for(processors: usize, is_ensemble: bool) -> usize {
 }
 
 /// Runs the server until a signal or a failure.
-async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
+async fn serve(full: FullConfig, given: &Serve, prints_link: bool) -> Result<Exit, Failure> {
     let config = full.config.clone();
     // Before the server is there: a signal during recovery must not kill it half-way.
     let mut stop = Signals::new(given.stop_with_stdin)?.surviving_hangups()?;
@@ -137,6 +149,7 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
         let end = tokio::select! {
             end = attend((&server, &etcd), &mut stop, patience, given.is_etcd) => end?,
             never = report_ready_on_stdin(&server, ports), if given.stop_with_stdin => match never {},
+            never = print_login_link(&admin), if prints_link && quorate_console::is_enabled(&config) => match never {},
         };
         if !matches!(end, End::GivesWay) {
             break;
@@ -161,6 +174,18 @@ async fn serve(full: FullConfig, given: &Serve) -> Result<Exit, Failure> {
     let ended = end(server, &mut stop).await;
     admin.close().await;
     ended
+}
+
+/// Prints a link that logs in to the console, once the admin port is open.
+async fn print_login_link(admin: &AdminPort) -> Infallible {
+    const BIND_POLL: Duration = Duration::from_millis(100);
+    while admin.address().is_none() {
+        tokio::time::sleep(BIND_POLL).await;
+    }
+    if let Some((url, key)) = admin.url_and_key() {
+        say!(std: "console: {}", quorate_console::login_link(&url, key));
+    }
+    std::future::pending().await
 }
 
 /// Notifies `quorate dev` once every port is serving and the ensemble can count on this server's vote.

@@ -195,7 +195,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.directory }} lost its leader or holder {{ $value }} times in ten minutes"
-          description: "Run quorate who --history with this path to see the causes."
+          description: "Run quorate who --history with this path, or with --admin if the path is hidden, to see the causes."
 
       - alert: QuorateLockHasTwoHolders
         expr: max by (namespace, job, directory) (quorate_lock_conflict{job=~"zookeeper|quorate|.*quorate.*-metrics"}) > 0
@@ -203,7 +203,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.directory }} has several holders"
-          description: "Their libraries do not wait for each other. Run quorate who with this path, and give all clients one naming scheme."
+          description: "Their libraries do not wait for each other. Run quorate who with this path, or with --admin if the path is hidden, and give all clients one naming scheme."
 
       - alert: QuorateSequenceNumbers
         expr: quorate_sequence_numbers_left{job=~"zookeeper|quorate|.*quorate.*-metrics"} < 200000000

@@ -16,6 +16,7 @@ use quorate_state::State;
 use quorate_state::kv::Store;
 use subtle::ConstantTimeEq as _;
 
+use super::visitor::Visitor;
 use crate::serving::node::Node;
 use crate::system::random::{Randomness, SystemRandomness};
 
@@ -59,6 +60,10 @@ impl LocalKey {
         Self(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Leaves the key where those find it who can read the server's files.
     pub(super) fn write(&self, data_dir: &Path, address: SocketAddr) -> io::Result<()> {
         let path = data_dir.join(ACCESS_FILE);
@@ -96,7 +101,7 @@ pub(super) fn remove(data_dir: &Path) {
 }
 
 /// Where somebody on this machine connects to.
-fn reachable(address: SocketAddr) -> SocketAddr {
+pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
     match address.ip().is_unspecified() {
         // What listens for IPv6 takes this as well.
         true => (Ipv4Addr::LOCALHOST, address.port()).into(),
@@ -126,8 +131,19 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Returns the sender with the identities that it has proved, even if it is not an administrator.
+    pub(super) fn visitor(&self, server: &Node, peer: SocketAddr) -> Visitor {
+        let mut visitor = Visitor::at(peer.ip());
+        match self.result {
+            Ok(()) => visitor.identities.extend(self.authority()),
+            Err(_) => visitor.identities.extend_from_slice(&self.identities),
+        }
+        visitor.may_read_keys = self.may_read_keys(server);
+        visitor
+    }
+
     /// Returns true if the request is authorized, and may also read the key-value store.
-    pub(super) fn may_read_keys(&self, server: &Node) -> bool {
+    fn may_read_keys(&self, server: &Node) -> bool {
         let may = |state: &State| {
             state
                 .kv()

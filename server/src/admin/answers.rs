@@ -6,6 +6,7 @@ use std::path::Path;
 use quorate_protocol::OpCode;
 
 use super::json::Json;
+use super::visitor::Visitor;
 use super::{listings, monitor, status};
 use crate::config::{Member, PeerAddress, Role as MemberRole};
 use crate::consensus::Role;
@@ -66,7 +67,7 @@ pub(super) fn configuration(server: &Node) -> Data {
     known.collect()
 }
 
-pub(super) fn connections(server: &Node) -> Data {
+pub(super) fn connections(server: &Node, _: &Visitor) -> Data {
     data([
         ("connections", connection_list(server, false)),
         ("secure_connections", Json::List(Vec::new())),
@@ -141,7 +142,7 @@ pub(super) fn dirs(server: &Node) -> Data {
     ])
 }
 
-pub(super) fn dump(server: &Node) -> Data {
+pub(super) fn dump(server: &Node, visitor: &Visitor) -> Data {
     // Only the leader knows when sessions end.
     let expiries = match server.consensus.role() {
         Role::Leader => listings::expiries_by_time(server),
@@ -151,17 +152,11 @@ pub(super) fn dump(server: &Node) -> Data {
         let sessions = sessions.into_iter().map(quorate_protocol::SessionId::get);
         (at_ms.to_string(), Json::list(sessions))
     });
-    let ephemerals = server.replica.inspect(|state| {
-        let owners = state
-            .sessions()
-            .map(|(id, _)| (id, state.ephemerals(id).collect::<Vec<_>>()))
-            .filter(|(_, paths)| !paths.is_empty());
-        let owners = owners.map(|(id, paths)| (id.get().to_string(), Json::list(paths)));
-        Json::object(owners)
-    });
+    let owners = listings::ephemerals(server, visitor).into_iter();
+    let owners = owners.map(|(id, paths)| (id.get().to_string(), Json::list(paths)));
     data([
         ("expiry_time_to_session_ids", Json::object(expiries)),
-        ("session_id_to_ephemeral_paths", ephemerals),
+        ("session_id_to_ephemeral_paths", Json::object(owners)),
     ])
 }
 
@@ -251,8 +246,8 @@ fn members(server: &Node) -> Vec<Member> {
 }
 
 /// As `mntr` has it.
-pub(super) fn monitor(server: &Node) -> Data {
-    let text = monitor::mntr(server);
+pub(super) fn monitor(server: &Node, visitor: &Visitor) -> Data {
+    let text = monitor::mntr(server, visitor);
     let lines = text.lines().filter_map(|line| line.split_once('\t'));
     let figures = lines.map(|(name, value)| {
         let name = name.strip_prefix("zk_").unwrap_or(name);
@@ -272,7 +267,7 @@ pub(super) fn observers(server: &Node) -> Data {
 }
 
 pub(super) fn server_stats(server: &Node) -> Data {
-    let figures: BTreeMap<String, Json> = monitor(server).into_iter().collect();
+    let figures = BTreeMap::from_iter(monitor(server, &Visitor::default()));
     let figure = |name: &str| figures.get(name).cloned().unwrap_or_else(|| 0.into());
     let sizes = |of: &str| {
         Json::Object(data([
@@ -327,7 +322,7 @@ pub(super) fn server_stats(server: &Node) -> Data {
     all
 }
 
-pub(super) fn stats(server: &Node) -> Data {
+pub(super) fn stats(server: &Node, _: &Visitor) -> Data {
     let mut all = server_stats(server);
     all.extend(data([
         ("connections", connection_list(server, true)),
@@ -367,27 +362,16 @@ pub(super) fn voting_view(server: &Node) -> Data {
     data([("current_config", Json::object(view))])
 }
 
-pub(super) fn watches(server: &Node) -> Data {
-    let connections = server.replica.connections();
-    let session = |number: u64| listings::session_of(&connections, number).to_string();
-    let watches = server.replica.inspect_watches(|watches| {
-        let rows = watches.by_connection();
-        Json::object(rows.map(|(number, paths)| (session(number), Json::list(paths))))
-    });
-    data([("session_id_to_watched_paths", watches)])
+pub(super) fn watches(server: &Node, visitor: &Visitor) -> Data {
+    let rows = listings::watches_by_session(server, visitor).into_iter();
+    let rows = rows.map(|(session, paths)| (session.to_string(), Json::list(paths)));
+    data([("session_id_to_watched_paths", Json::object(rows))])
 }
 
-pub(super) fn watches_by_path(server: &Node) -> Data {
-    let connections = server.replica.connections();
-    let sessions = |numbers: Vec<u64>| {
-        let numbers = numbers.into_iter();
-        Json::list(numbers.map(|number| listings::session_of(&connections, number)))
-    };
-    let watches = server.replica.inspect_watches(|watches| {
-        let rows = watches.by_path();
-        Json::object(rows.map(|(path, numbers)| (path, sessions(numbers))))
-    });
-    data([("path_to_session_ids", watches)])
+pub(super) fn watches_by_path(server: &Node, visitor: &Visitor) -> Data {
+    let rows = listings::watches_by_path(server, visitor).into_iter();
+    let rows = rows.map(|(path, sessions)| (path, Json::list(sessions)));
+    data([("path_to_session_ids", Json::object(rows))])
 }
 
 pub(super) fn watch_summary(server: &Node) -> Data {

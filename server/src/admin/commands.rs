@@ -4,6 +4,7 @@ use super::answers::{self, Data};
 use super::json::Json;
 use super::listings::Listed;
 use super::metrics::prometheus::decoded;
+use super::visitor::Visitor;
 use super::{limits, sessions};
 use crate::serving::node::Node;
 
@@ -35,7 +36,9 @@ pub(super) enum Act {
     /// The same, or why not.
     Ask(fn(&Node, &Query) -> Result<Data, String>),
     /// Like `Look`, for a response whose size depends on clients.
-    List(Listed, fn(&Node) -> Data),
+    List(Listed, fn(&Node, &Visitor) -> Data),
+    Monitor,
+    Limits,
     Backup,
     History,
     Snapshot,
@@ -48,6 +51,19 @@ pub(super) enum Act {
     Usage,
     Locks,
     LockHistory,
+}
+
+impl Act {
+    /// Returns true if the response may name paths that ACLs hide from some visitors.
+    pub(super) fn names_paths(self) -> bool {
+        matches!(
+            self,
+            Self::List(Listed::Ephemerals | Listed::Watches, _)
+                | Self::Monitor
+                | Self::Limits
+                | Self::Usage
+        )
+    }
 }
 
 /// A command.
@@ -63,7 +79,11 @@ const fn look(names: &'static [&'static str], look: fn(&Node) -> Data) -> Comman
     open(names, Act::Look(look))
 }
 
-const fn list(names: &'static [&'static str], listed: Listed, rows: fn(&Node) -> Data) -> Command {
+const fn list(
+    names: &'static [&'static str],
+    listed: Listed,
+    rows: fn(&Node, &Visitor) -> Data,
+) -> Command {
     open(names, Act::List(listed, rows))
 }
 
@@ -140,10 +160,10 @@ pub(super) static COMMANDS: &[Command] = &[
             answers::leader(server).ok_or_else(|| "server is not initialized".to_owned())
         }),
     ),
-    open(&["limits"], Act::Ask(limits::ask)),
+    open(&["limits"], Act::Limits),
     act(Method::Get, &["lock_history"], Act::LockHistory),
     act(Method::Get, &["locks"], Act::Locks),
-    look(&["monitor", "mntr"], answers::monitor),
+    open(&["monitor", "mntr"], Act::Monitor),
     act(
         Method::Post,
         &["move_leader", "move-leader"],

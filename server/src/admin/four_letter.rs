@@ -11,6 +11,7 @@
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use super::listings::Listed;
+use super::visitor::Visitor;
 use super::{keeper, listings, monitor, peers, status};
 pub use crate::compat::served::answer;
 use crate::config::FourLetterWords;
@@ -100,7 +101,12 @@ const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requ
 const STARTING: &str = "the server is starting: it is loading its data or waiting for its peers";
 
 /// The answer to `word`; `None` while more of the command (`stmk`'s mask, the number) is to come.
-pub(crate) fn respond(server: &Node, word: Word, number: Option<i64>) -> Option<String> {
+pub(crate) fn respond(
+    server: &Node,
+    visitor: &Visitor,
+    word: Word,
+    number: Option<i64>,
+) -> Option<String> {
     if let Some(refusal) = refusal(&server.config.four_letter_words, word) {
         return Some(refusal);
     }
@@ -129,13 +135,13 @@ pub(crate) fn respond(server: &Node, word: Word, number: Option<i64>) -> Option<
         Word::Peer => peers::peer(server, None),
         Word::Srvr => status::srvr(server),
         Word::Stat => status::stat(server),
-        Word::Mntr => monitor::mntr(server),
+        Word::Mntr => monitor::mntr(server, visitor),
         Word::Conf => status::conf(server),
         Word::Cons => status::cons(server),
-        Word::Dump => listings::dump(server),
+        Word::Dump => listings::dump(server, visitor),
         Word::Wchs => listings::wchs(server),
-        Word::Wchc => listings::wchc(server),
-        Word::Wchp => listings::wchp(server),
+        Word::Wchc => listings::wchc(server, visitor),
+        Word::Wchp => listings::wchp(server, visitor),
         Word::Srst => {
             server.metrics.reset();
             "Server stats reset.\n".to_owned()
@@ -159,6 +165,7 @@ pub(crate) fn respond(server: &Node, word: Word, number: Option<i64>) -> Option<
 /// As [`respond`], with what only the leader knows.
 pub(crate) async fn answer_by_leader(
     server: &Node,
+    visitor: &Visitor,
     word: Word,
     number: Option<i64>,
 ) -> Option<String> {
@@ -167,7 +174,7 @@ pub(crate) async fn answer_by_leader(
             let states = crate::health::members::collect(&server.health).await;
             Some(peers::peer(server, states))
         }
-        _ => respond(server, word, number),
+        _ => respond(server, visitor, word, number),
     }
 }
 

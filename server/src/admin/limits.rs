@@ -23,6 +23,7 @@ use super::answers::{Data, fields};
 use super::commands::Query;
 use super::json::Json;
 use super::run::Outcome;
+use super::visitor::Visitor;
 use crate::replica::outbox::Disconnect;
 use crate::serving::inside::OWN_ADDRESS;
 use crate::serving::node::Node;
@@ -52,21 +53,22 @@ pub(super) enum ChangeError {
 }
 
 /// Lists the limits, or fails if the stored ones are not valid: servers may then enforce different limits, or none.
-pub(super) fn ask(server: &Node, _: &Query) -> Result<Data, String> {
+pub(super) fn ask(server: &Node, visitor: &Visitor) -> Result<Data, String> {
     let (stored, _) = server.stored_limits().unwrap_or_default();
     Policy::decode(&stored).map_err(|error| ChangeError::Stored(error).to_string())?;
-    Ok(list(server))
+    Ok(list(server, visitor))
 }
 
-fn list(server: &Node) -> Data {
+fn list(server: &Node, visitor: &Visitor) -> Data {
     server.load_limits();
     let limits = &server.traffic.limits;
     let rules = limits.rules();
     let lines = rules.iter().map(|rule| {
-        let stored = rule.stored_amount();
+        let (stored, mut name) = (rule.stored_amount(), rule.scope.name());
+        visitor.filter(server, |it| it.hide_scope(rule.scope.kind(), &mut name));
         Json::object([
             ("scope", rule.scope.kind().into()),
-            ("name", rule.scope.name().into()),
+            ("name", name.into()),
             ("resource", rule.resource.name().into()),
             ("value", rule.value.into()),
             ("soft", rule.is_soft.into()),
@@ -80,8 +82,14 @@ fn list(server: &Node) -> Data {
     ]
 }
 
-pub(super) async fn usage(server: &Arc<Node>) -> Data {
-    fields(serde_json::to_value(server.usage().await).unwrap_or_default())
+pub(super) async fn usage(server: &Arc<Node>, visitor: &Visitor) -> Data {
+    let mut usage = server.usage().await;
+    visitor.filter(server, |filter| {
+        for line in &mut usage.namespaces {
+            filter.hide_namespace(&mut line.namespace);
+        }
+    });
+    fields(serde_json::to_value(usage).unwrap_or_default())
 }
 
 /// `address=10.1.0.0/16&requests=100&watches=none`, optionally with `soft=true`.
@@ -137,12 +145,12 @@ fn scope_of(query: &Query) -> Result<Scope, ChangeError> {
 }
 
 /// Applies an edit to the stored limits. When it succeeds, this server enforces the result.
-pub(super) async fn change(server: &Node, edit: Edit, query: &Query) -> Outcome {
+pub(super) async fn change(server: &Node, edit: Edit, query: &Query, visitor: &Visitor) -> Outcome {
     let stored = tokio::time::timeout(TIMEOUT, store(server, edit, query)).await;
     let Err(error) = stored.unwrap_or_else(|late| Err(io::Error::from(late).into())) else {
         server.load_limits();
         server.count_stored().await;
-        return Outcome::Said(list(server));
+        return Outcome::Said(list(server, visitor));
     };
     let status = match error {
         ChangeError::Policy(PolicyError::NotSet(_)) => StatusCode::NOT_FOUND,
@@ -203,7 +211,9 @@ impl Session {
     async fn open(server: &Node) -> io::Result<Self> {
         let required = server.authentication.required_schemes();
         let identities = required.map(|scheme| Id::new(scheme, "admin"));
-        let identities = identities.chain([Id::superuser()]).collect();
+        let identities = identities
+            .chain([Id::superuser(), Id::ip(OWN_ADDRESS.ip())])
+            .collect();
         let mut session = Self(server.inside.connect(OWN_ADDRESS, identities)?);
         let connect = ConnectRequest {
             protocol_version: 0,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use quorate_protocol::SessionId;
 
+use super::visitor::Visitor;
 use crate::consensus::Role;
 use crate::replica::outbox::Outbox;
 use crate::serving::memory::{LowMemory, MemoryClaim};
@@ -60,28 +61,72 @@ impl Listed {
     }
 }
 
-pub(super) fn dump(server: &Node) -> String {
+/// Returns the paths of the ephemeral znodes of each session that has any.
+pub(super) fn ephemerals(server: &Node, visitor: &Visitor) -> Vec<(SessionId, Vec<String>)> {
+    visitor.filter(server, |filter| {
+        let state = filter.state;
+        let owners = state.sessions().map(|(id, _)| {
+            let mut paths: Vec<String> = state.ephemerals(id).collect();
+            filter.hide_paths(&mut paths);
+            (id, paths)
+        });
+        owners.filter(|(_, paths)| !paths.is_empty()).collect()
+    })
+}
+
+/// Returns the watched paths of each connection, with its session.
+pub(super) fn watches_by_session(server: &Node, visitor: &Visitor) -> Vec<(i64, Vec<String>)> {
+    let connections = server.replica.connections();
+    let mut rows: Vec<(i64, Vec<String>)> = server.replica.inspect_watches(|watches| {
+        let rows = watches.by_connection().map(|(number, paths)| {
+            let paths = paths.into_iter().map(str::to_owned).collect();
+            (session_of(&connections, number), paths)
+        });
+        rows.collect()
+    });
+    visitor.filter(server, |filter| {
+        for (_, paths) in &mut rows {
+            filter.hide_paths(paths);
+        }
+    });
+    rows
+}
+
+/// Returns each watched path, with the sessions that watch it.
+pub(super) fn watches_by_path(server: &Node, visitor: &Visitor) -> Vec<(String, Vec<i64>)> {
+    let connections = server.replica.connections();
+    let mut rows: Vec<(String, Vec<i64>)> = server.replica.inspect_watches(|watches| {
+        let rows = watches.by_path().map(|(path, numbers)| {
+            let sessions = numbers.into_iter().map(|it| session_of(&connections, it));
+            (path.to_owned(), sessions.collect())
+        });
+        rows.collect()
+    });
+    visitor.filter(server, |filter| {
+        for (path, _) in &mut rows {
+            filter.hide_path(path);
+        }
+    });
+    // A position in the list would reveal something about a hidden path.
+    rows.sort_unstable();
+    rows
+}
+
+pub(super) fn dump(server: &Node, visitor: &Visitor) -> String {
     let mut text = if server.consensus.role() == Role::Leader {
         expiries(server)
     } else {
         timeouts(server)
     };
     text.push_str("ephemeral nodes dump:\n");
-    text.push_str(&server.replica.inspect(|state| {
-        let owners: Vec<_> = state
-            .sessions()
-            .map(|(id, _)| (id, state.ephemerals(id).collect::<Vec<_>>()))
-            .filter(|(_, paths)| !paths.is_empty())
-            .collect();
-        let mut text = format!("Sessions with Ephemerals ({}):\n", owners.len());
-        for (session, paths) in owners {
-            let _ = writeln!(text, "{session}:");
-            for path in paths {
-                let _ = writeln!(text, "\t{path}");
-            }
+    let owners = ephemerals(server, visitor);
+    let _ = writeln!(text, "Sessions with Ephemerals ({}):", owners.len());
+    for (session, paths) in owners {
+        let _ = writeln!(text, "{session}:");
+        for path in paths {
+            let _ = writeln!(text, "\t{path}");
         }
-        text
-    }));
+    }
     let connections = server.replica.connections();
     let _ = writeln!(
         text,
@@ -153,46 +198,33 @@ pub(super) fn wchs(server: &Node) -> String {
     )
 }
 
-/// The session of a connection, as the watch listings name it.
-fn session_name(connections: &BTreeMap<u64, Arc<Outbox>>, number: u64) -> String {
-    format!("{:#x}", session_of(connections, number))
-}
-
 /// 0 for a connection that has none, or is gone.
-pub(super) fn session_of(connections: &BTreeMap<u64, Arc<Outbox>>, number: u64) -> i64 {
+fn session_of(connections: &BTreeMap<u64, Arc<Outbox>>, number: u64) -> i64 {
     let outbox = connections.get(&number);
     let session = outbox.and_then(|outbox| outbox.lock().session());
     session.map_or(0, |session| session.id.get())
 }
 
-pub(super) fn wchc(server: &Node) -> String {
-    let connections = server.replica.connections();
-    let mut text = server.replica.inspect_watches(|watches| {
-        let mut text = String::new();
-        for (number, paths) in watches.by_connection() {
-            let _ = writeln!(text, "{}", session_name(&connections, number));
-            for path in paths {
-                let _ = writeln!(text, "\t{}", printable(path));
-            }
+pub(super) fn wchc(server: &Node, visitor: &Visitor) -> String {
+    let mut text = String::new();
+    for (session, paths) in watches_by_session(server, visitor) {
+        let _ = writeln!(text, "{session:#x}");
+        for path in paths {
+            let _ = writeln!(text, "\t{}", printable(&path));
         }
-        text
-    });
+    }
     text.push('\n');
     text
 }
 
-pub(super) fn wchp(server: &Node) -> String {
-    let connections = server.replica.connections();
-    let mut text = server.replica.inspect_watches(|watches| {
-        let mut text = String::new();
-        for (path, numbers) in watches.by_path() {
-            let _ = writeln!(text, "{}", printable(path));
-            for number in numbers {
-                let _ = writeln!(text, "\t{}", session_name(&connections, number));
-            }
+pub(super) fn wchp(server: &Node, visitor: &Visitor) -> String {
+    let mut text = String::new();
+    for (path, sessions) in watches_by_path(server, visitor) {
+        let _ = writeln!(text, "{}", printable(&path));
+        for session in sessions {
+            let _ = writeln!(text, "\t{session:#x}");
         }
-        text
-    });
+    }
     text.push('\n');
     text
 }

@@ -10,6 +10,7 @@ mod monitor;
 mod peers;
 pub mod samples;
 mod status;
+pub(crate) mod visitor;
 
 #[cfg(feature = "http")]
 pub mod access;

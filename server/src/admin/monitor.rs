@@ -7,10 +7,11 @@ use std::fmt::Write as _;
 
 use super::metrics::{families, lines_of_mntr};
 use super::status::{mode, version};
+use super::visitor::Visitor;
 use crate::consensus::Role;
 use crate::serving::node::Node;
 
-pub(super) fn mntr(server: &Node) -> String {
+pub(super) fn mntr(server: &Node, visitor: &Visitor) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: &dyn std::fmt::Display| {
         let _ = writeln!(text, "zk_{name}\t{value}");
@@ -20,7 +21,7 @@ pub(super) fn mntr(server: &Node) -> String {
     if server.is_ensemble() {
         line("peer_state", &peer_state(server));
     }
-    for family in families(server) {
+    for family in families(server, visitor) {
         for (name, value) in lines_of_mntr(&family) {
             line(&name, &value);
         }

@@ -118,6 +118,15 @@ impl AdminPort {
         *self.shared.address.lock()
     }
 
+    /// Returns the port's URL on this machine and the local key, or `None` while a browser cannot use the port.
+    pub fn url_and_key(&self) -> Option<(String, &str)> {
+        let config = &self.shared.config;
+        let address = self.address().filter(|_| !config.is_key_only)?;
+        let scheme = if config.is_tls_only { "https" } else { "http" };
+        let url = format!("{scheme}://{}", access::reachable(address));
+        Some((url, self.shared.key.as_str()))
+    }
+
     /// Serves requests from `node` from now on. [`AdminHandle`] hands out `view`.
     pub(crate) fn attach(&self, node: Arc<Node>, view: View) {
         *self.shared.phase.lock() = Phase::Running(node, view);
@@ -179,10 +188,11 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
         if let Ok(address) = listener.local_addr() {
             let tls = own.admin.is_some().then_some(true);
             tracing::info!(tls, %address, "serving the admin port");
-            *shared.address.lock() = Some(address);
             if !config.is_tls_only {
                 shared.serve_local_commands_at(address);
             }
+            // Last, so that the key's file exists once the port counts as open.
+            *shared.address.lock() = Some(address);
         }
         let secure = |stream: Stream| {
             // SIGHUP reloads the running server's credentials.
@@ -396,17 +406,26 @@ fn asks(uri: &Uri, word: &str) -> bool {
 }
 
 /// What Prometheus gets at its own port, for those who look now and then.
-async fn metrics(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap) -> Response {
+async fn metrics(
+    State(shared): State<Arc<Shared>>,
+    Extension(peer): Extension<Peer>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Response {
     let Ok(server) = shared.node() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
     let wanted = prometheus::Wanted::by(uri.query());
-    let render = match shared.hosts.allow(&headers) {
-        true => prometheus::page,
-        false => prometheus::page_without_paths,
+    let visitor = match shared.hosts.allow(&headers) {
+        true => Some(super::run::identify(&shared, &server, &peer, "metrics", &headers).await),
+        false => None,
+    };
+    let render = move || match visitor {
+        Some(visitor) => prometheus::page(&server, &visitor, &wanted),
+        None => prometheus::page_without_paths(&server, &wanted),
     };
     let _turn = shared.metrics.lock().await;
-    match tasks::blocking(move || render(&server, &wanted)).await {
+    match tasks::blocking(render).await {
         Ok(page) => {
             let kind = [(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)];
             (kind, page).into_response()

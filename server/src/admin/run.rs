@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method as HttpMethod, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method as HttpMethod, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use quorate_protocol::{Id, SessionId, Zxid};
 use tokio::time::{Instant, sleep};
 
-use super::access::{Refusal, Verdict, authorize};
-use super::answers::Data;
+use super::access::{LOCAL_SCHEME, Refusal, Verdict, authorize};
+use super::answers::{self, Data};
 use super::backup;
 use super::commands::{self, Access, Act, Command, Method, Query};
 use super::history;
@@ -25,6 +25,7 @@ use super::locks;
 use super::port::Shared;
 use super::sessions;
 use super::snapshot::{self, Snapshot};
+use super::visitor::Visitor;
 use crate::admin::http::{Peer, Transfer};
 use crate::locks::observe::describe;
 use crate::security::audit::{self, Record};
@@ -149,12 +150,12 @@ pub(super) async fn run(
         Access::Nearby => is_nearby,
         Access::Authorized | Access::AuthorizedForKeys => false,
     };
-    let (mut administrator, mut may_read_keys) = (String::new(), false);
+    let (mut administrator, mut visitor) = (String::new(), Visitor::default());
     if !is_open {
-        let shown = request.headers.get(header::AUTHORIZATION);
-        let shown = shown.and_then(|value| str::from_utf8(value.as_bytes()).ok());
+        let shown = authorization(&request.headers);
         let mut verdict = authorize(&server, &shared.key, peer.address, shown);
-        may_read_keys = verdict.may_read_keys(&server);
+        visitor = verdict.visitor(&server, peer.address);
+        let may_read_keys = visitor.may_read_keys;
         let lacks_keys =
             command.access == Access::AuthorizedForKeys && verdict.result.is_ok() && !may_read_keys;
         if lacks_keys {
@@ -178,6 +179,8 @@ pub(super) async fn run(
             };
             return Outcome::Failed(status, refusal.to_string());
         }
+    } else if command.act.names_paths() {
+        visitor = identify(shared, &server, peer, command.names[0], &request.headers).await;
     }
     let needs_service = !matches!(
         command.act,
@@ -189,11 +192,10 @@ pub(super) async fn run(
     match command.act {
         Act::OfTheProcess(say) => Outcome::Said(say()),
         // Some look at folders, others at every watch.
-        Act::Look(look) => match tasks::blocking(move || look(&server)).await {
-            Ok(data) => Outcome::Said(data),
-            Err(error) => Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        },
-        Act::List(listed, rows) => build_listing(shared, server, listed, rows).await,
+        Act::Look(look) => blocking(move || look(&server)).await,
+        Act::Monitor => blocking(move || answers::monitor(&server, &visitor)).await,
+        Act::List(listed, rows) => build_listing(shared, server, visitor, listed, rows).await,
+        Act::Limits => limits::ask(&server, &visitor).map_or_else(Outcome::error, Outcome::Said),
         Act::Ask(ask) => ask(&server, &query).map_or_else(Outcome::error, Outcome::Said),
         Act::Backup | Act::History if !shared.config.snapshot_enabled => disabled("admin.snapshot.enabled=false"),
         Act::Backup => backup::prepare(shared, &server, &query).await,
@@ -208,29 +210,62 @@ pub(super) async fn run(
             Outcome::Said(Data::new())
         }
         Act::EndSession => end_session(&server, &query, administrator).await,
-        Act::ChangeLimits(edit) => limits::change(&server, edit, &query).await,
+        Act::ChangeLimits(edit) => limits::change(&server, edit, &query, &visitor).await,
         Act::Locks if server.locks().is_suspended() => Outcome::Failed(
             StatusCode::SERVICE_UNAVAILABLE,
             "this server has too many lock contenders to list them: use `quorate who PATH`, or add memory".to_owned(),
         ),
-        Act::Locks => Outcome::Said(locks::list(&server, &query, may_read_keys).await),
-        Act::LockHistory => locks::history(&server, &query, may_read_keys)
+        Act::Locks => Outcome::Said(locks::list(&server, &query, visitor.may_read_keys).await),
+        Act::LockHistory => locks::history(&server, &query, visitor.may_read_keys)
             .await
             .map_or_else(Outcome::error, Outcome::Said),
-        Act::Usage => Outcome::Said(limits::usage(&server).await),
+        Act::Usage => Outcome::Said(limits::usage(&server, &visitor).await),
+    }
+}
+
+fn authorization(headers: &HeaderMap) -> Option<&str> {
+    str::from_utf8(headers.get(header::AUTHORIZATION)?.as_bytes()).ok()
+}
+
+/// Identifies the sender of a request for which a login is optional. A login is audited and delayed like any other, because
+/// the response shows whether its password was right.
+pub(super) async fn identify(
+    shared: &Shared,
+    server: &Node,
+    peer: &Peer,
+    operation: &'static str,
+    headers: &HeaderMap,
+) -> Visitor {
+    // Any other scheme, such as `Basic`, is meant for a proxy.
+    let is_login = |it: &&str| matches!(it.split_once(' '), Some(("digest" | LOCAL_SCHEME, _)));
+    let shown = authorization(headers).filter(is_login);
+    let verdict = authorize(server, &shared.key, peer.address, shown);
+    let visitor = verdict.visitor(server, peer.address);
+    // A visitor who is not an administrator still gets a response.
+    let _ = note(shared, server, peer, (operation, None), verdict).await;
+    visitor
+}
+
+async fn blocking(work: impl FnOnce() -> Data + Send + 'static) -> Outcome {
+    match tasks::blocking(work).await {
+        Ok(data) => Outcome::Said(data),
+        Err(error) => Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 
 async fn build_listing(
     shared: &Shared,
     server: Arc<Node>,
+    visitor: Visitor,
     listed: Listed,
-    rows: fn(&Node) -> Data,
+    rows: fn(&Node, &Visitor) -> Data,
 ) -> Outcome {
     let turn = Arc::clone(&shared.listing).lock_owned().await;
     let build = move || {
         let _turn = turn;
-        listed.claim_memory(&server).map(|()| rows(&server))
+        listed
+            .claim_memory(&server)
+            .map(|()| rows(&server, &visitor))
     };
     match tasks::blocking(build).await {
         Ok(Ok(data)) => Outcome::Said(data),

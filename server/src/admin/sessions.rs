@@ -8,6 +8,7 @@ use quorate_state::internal::Action;
 
 use super::answers::Data;
 use super::json::Json;
+use super::visitor::Visitor;
 use crate::serving::node::Node;
 use crate::serving::submit::Submission;
 
@@ -15,7 +16,7 @@ use crate::serving::submit::Submission;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The ids are texts, as numbers of that size are rounded by many who read JSON.
-pub(super) fn list(server: &Node) -> Data {
+pub(super) fn list(server: &Node, _: &Visitor) -> Data {
     let mut connected = BTreeMap::new();
     let now_us = server.clock.monotonic_us();
     for outbox in server.replica.connections().values() {

@@ -9,6 +9,7 @@ use super::services::Services;
 use crate::admin::four_letter::{self, Word};
 use crate::admin::metrics::prometheus::{self, Wanted};
 use crate::admin::samples::{Sample, Sampler};
+use crate::admin::visitor::Visitor;
 #[cfg(feature = "http")]
 use crate::admin::{handle::AdminHandle, port::AdminPort};
 use crate::clients::listener::ClientPort;
@@ -53,7 +54,7 @@ impl AdminHandle {
 /// Returns the response to a four-letter word, or `None` if `stmk` still lacks its `number`.
 pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<String> {
     let node = server.node();
-    let response = four_letter::respond(&node, word, number);
+    let response = four_letter::respond(&node, &Visitor::default(), word, number);
     // A temporary node has only a copy of the mask.
     if let (Cow::Owned(node), Word::Stmk) = (node, word) {
         server.trace_mask.store(node.trace_mask.get(), Relaxed);
@@ -63,7 +64,7 @@ pub fn answer(server: &Services, word: Word, number: Option<i64>) -> Option<Stri
 
 /// Renders the metrics of a server. It reads `/proc` and the state, so call it on a thread that may block.
 pub fn render(server: &Services, wanted: &Wanted) -> String {
-    prometheus::page(&server.node(), wanted)
+    prometheus::page(&server.node(), &Visitor::default(), wanted)
 }
 
 /// Like [`render`], but names no znode or key, for readers who may not be allowed to see them.

@@ -126,6 +126,12 @@ impl Tenure {
 }
 
 impl Locks {
+    /// Returns true if a client with `identities` may read every known tenure of `lock`.
+    pub(crate) fn is_history_readable(&self, lock: &str, state: &State, identities: &[Id]) -> bool {
+        let tenures = self.history_of_lock(&HistoryQuery::new(lock, None, None));
+        tenures.iter().all(|it| it.is_readable(state, identities))
+    }
+
     /// Serves `getData` of a virtual znode. The cost is bounded by the history of one lock, because the state is locked.
     pub(crate) fn read_znode(
         &self,

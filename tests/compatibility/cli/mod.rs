@@ -7,6 +7,7 @@ mod contexts;
 mod lock;
 mod lock_trials;
 mod login;
+mod login_link;
 mod run;
 mod shell;
 mod terminal;

@@ -412,7 +412,8 @@ def save_screenshot(scene: Scene, file: Path) -> None:
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
         page = browser.new_page(color_scheme="light", viewport={"width": 1280, "height": 500})
-        page.goto(f"http://127.0.0.1:{scene.port + 1}/console/locks")
+        key = (Path(scene.data) / "admin-access").read_text().split()[1]
+        page.goto(f"http://127.0.0.1:{scene.port + 1}/console/login?key={key}&next=locks")
         for text in [*scene.paths, "broker 1", "indexer-1", "worker-1"]:
             expect(page.locator("main")).to_contain_text(text, timeout=WAIT_SECONDS * 1000)
         page.screenshot(path=file, full_page=True)

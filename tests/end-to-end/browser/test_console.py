@@ -164,6 +164,11 @@ def address(view, server=1):
     return f"http://{HOSTS[server]}:8080/console/{view}"
 
 
+def follow_login_link(page, scene):
+    key = subprocess.check_output([QUORATE, "admin-key", scene.folder / "1"], env=ENVIRONMENT, text=True)
+    page.goto(address(f"login?key={key.strip()}"))
+
+
 def press(page, name):
     page.get_by_role("link", name=name, exact=True).or_(page.get_by_role("button", name=name, exact=True)).first.click()
 
@@ -193,6 +198,9 @@ def look_at_the_counters(page):
 
 
 def look(page, scene):
+    page.goto(address("tree"))
+    shows(page, "requires a login")
+    follow_login_link(page, scene)
     page.goto(f"http://{HOSTS[1]}:8080/")
     shows(page, "all servers responding")
     page.keyboard.press("Tab")
@@ -237,8 +245,8 @@ def look(page, scene):
 
 
 def change_the_tree(page, scene):
-    page.goto(address("tree?path=/app"))
-    press(page, "New child")
+    press(page, "Log out")
+    page.goto(address("act?do=create&path=/app"))
     page.get_by_label("User").fill("super")
     page.get_by_label("Password").fill("wrong")
     confirm(page, "is wrong")
@@ -339,6 +347,8 @@ def behind_a_prefix(context):
     asked = []
     page.on("request", lambda request: asked.append(request.url))
     page.route(f"{prefixed}**", pass_on)
+    # The cookie applies only below the path at which it was set.
+    context.add_cookies([cookie | {"path": "/ops/zk/console"} for cookie in context.cookies()])
     page.goto(f"{prefixed}console/")
     press(page, "Tree")
     press(page, "app")
@@ -399,6 +409,7 @@ def test_console(pytestconfig: pytest.Config, tmp_path: Path, cleanup: contextli
         page.on("console", lambda message: "Security Policy" in message.text and faults.append(message.text))
         page.on("request", lambda request: request.url.startswith(f"http://{HOSTS[1]}:8080/") or faults.append(request))
         if options.large:
+            follow_login_link(page, scene)
             measure(page, scene)
             return take_pictures(page, options.pictures)
         look(page, scene)

@@ -38,7 +38,7 @@ impl Browser {
 
     fn log_in(&mut self, form: &str) {
         let cookie = self.post("login", form);
-        self.head += &format!("Cookie: {}\r\n", between(&cookie.head, "set-cookie: ", ';'));
+        self.head = format!("Cookie: {}\r\n", between(&cookie.head, "set-cookie: ", ';'));
     }
 
     /// Sends the form of an action.
@@ -94,6 +94,7 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         "digest",
         &Id::digest("ann:sécret".as_bytes()).id,
     );
+    let carls = AclEntry::new(Perms::ALL, "digest", &Id::digest(b"carl:pw").id);
     for request in [
         authenticate("ann:sécret"),
         create("/<i>", b"</pre><script>", 0),
@@ -107,13 +108,40 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         set_acl("/hidden", vec![anns.clone()]),
         set_acl(
             "/",
-            vec![anns, AclEntry::new(Perms::READ, "world", "anyone")],
+            vec![anns, carls, AclEntry::new(Perms::READ, "world", "anyone")],
         ),
     ] {
         assert_eq!(ann.ask(&request).code(), 0);
     }
 
     browser.sees("", "all servers responding");
+    browser.sees("sessions", &ann.session().id.to_string());
+    // This visitor is on loopback, like any that comes through a local proxy.
+    for view in [
+        "tree",
+        "outline",
+        "search?text=a",
+        "locks",
+        "lock?path=/lock",
+        "lock-history",
+        "keys",
+        "changes",
+        "ensembles",
+    ] {
+        assert_eq!(browser.get(view).status, 403, "{view}");
+    }
+    assert!(!browser.get("sessions").body.contains("digest:ann"));
+    for action in ["act?do=delete&path=/lock", "export"] {
+        assert_has(&browser.get(action).head, "location: login?next=");
+    }
+    assert_has(
+        &browser.post("act?do=delete&path=/lock", "znodes=9").head,
+        "location: login",
+    );
+    assert_eq!(browser.post("login", "user=bob&password=any").status, 403);
+
+    // ACLs apply to an administrator too.
+    browser.log_in("user=carl&password=pw");
     browser.sees("sessions", "digest:ann<");
     browser.sees("locks", "<b><bdi>first</bdi></b>");
     // Whether a guess is right or not.
@@ -141,31 +169,7 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
             .body
             .contains("confidential")
     );
-    for action in ["act?do=delete&path=/lock", "export"] {
-        assert_has(&browser.get(action).head, "location: login?next=");
-    }
-    assert_has(
-        &browser.post("act?do=delete&path=/lock", "znodes=9").head,
-        "location: login",
-    );
 
-    // From elsewhere, nothing of the tree.
-    browser.head = "X-Forwarded-For: 192.0.2.1\r\n".to_owned();
-    for view in [
-        "tree",
-        "search?text=a",
-        "locks",
-        "lock?path=/lock",
-        "lock-history",
-        "keys",
-        "changes",
-        "ensembles",
-    ] {
-        assert_eq!(browser.get(view).status, 403, "{view}");
-    }
-    assert!(!browser.get("outline").body.contains("closed"));
-    assert!(!browser.get("sessions").body.contains("digest:ann"));
-    assert_eq!(browser.post("login", "user=bob&password=any").status, 403);
     browser.log_in("user=ann&password=s%C3%A9cret");
     assert_has(&browser.get("tree?path=/closed").body, "confidential");
     assert_eq!(
@@ -255,6 +259,8 @@ fn where_clients_have_to_log_in_so_have_visitors_and_the_key_will_do() {
     };
     let key = until(|| std::fs::read_to_string(ensemble.data_dir(1).join("admin-access")));
     assert_eq!(browser.get("tree").status, 403);
+    let refused = browser.get("login?key=wrong");
+    assert!(refused.status == 403 && !refused.head.contains("set-cookie"));
     browser.log_in(&format!("password={}", key.trim().replace(' ', "+")));
     assert_eq!(
         browser.act("create&path=/", "name=a&data=00+ff&hex").status,

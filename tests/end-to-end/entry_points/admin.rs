@@ -95,14 +95,13 @@ fn every_console_route_needs_the_login_in_its_row() {
         let is_administrator = matches!(who, Who::Administrator | Who::ZooKeeperSuperuser);
         assert_eq!(cookie.is_some(), is_administrator, "{who:?}");
         let head = cookie.unwrap_or_else(|| header(site.authorization(who).as_deref()));
-        for (is_local, proxy) in [(true, ""), (false, "X-Forwarded-For: 192.0.2.1\r\n")] {
+        for proxy in ["", "X-Forwarded-For: 192.0.2.1\r\n"] {
             let head = format!("{head}{proxy}");
             for row in rows("Console") {
                 let is_allowed = match &*row[2] {
                     "Nothing" => true,
-                    "Reader" => is_administrator || is_local,
                     "Reader of keys" => who == Who::ZooKeeperSuperuser,
-                    "Administrator" => is_administrator,
+                    "Reader" | "Administrator" => is_administrator,
                     _ => panic!("{row:?}"),
                 };
                 let (status, response) = match (&*row[1], is_allowed) {

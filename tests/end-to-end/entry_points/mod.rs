@@ -4,6 +4,7 @@
 
 mod admin;
 mod etcd;
+mod hidden_paths;
 mod zookeeper;
 
 use std::net::SocketAddr;

@@ -293,5 +293,7 @@ fn admin_listings_that_do_not_fit_the_free_memory_are_refused() {
     assert_eq!(get("/commands/dump").status, 503);
     assert_has(&scene.ensemble.word(1, "dump").unwrap(), "memory limit");
     assert_eq!(get("/commands/sessions").status, 200);
-    assert_has(&get("/console/search?text=7").body, "incomplete");
+    let cookie = http::log_in(admin, &scene.ensemble.data_dir(1)).unwrap();
+    let found = http::ask(admin, "/console/search?text=7", &cookie, None).unwrap();
+    assert_has(&found.body, "incomplete");
 }

@@ -1,7 +1,9 @@
 //! The HTTP ports of servers, as `curl` would ask them.
 
+use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::time::Duration;
 
 /// For one answer. Probes of Kubernetes wait for a second.
@@ -46,4 +48,15 @@ pub fn ask(address: SocketAddr, path: &str, head: &str, form: Option<&str>) -> i
         head: head.to_owned(),
         body: body.to_owned(),
     })
+}
+
+/// Logs in to a server's console with the key in its data directory, and returns the header with the cookie.
+pub fn log_in(address: SocketAddr, data_dir: &Path) -> io::Result<String> {
+    let access = fs::read_to_string(data_dir.join("admin-access"))?;
+    let key = access.split_whitespace().last().unwrap_or_default();
+    let response = get(address, &format!("/console/login?key={key}"))?;
+    let cookie = response.head.split("set-cookie: ").nth(1);
+    let cookie = cookie.and_then(|it| it.split(';').next());
+    let cookie = cookie.ok_or_else(|| io::Error::other(format!("no cookie: {response:?}")))?;
+    Ok(format!("Cookie: {cookie}\r\n"))
 }

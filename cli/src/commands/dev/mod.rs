@@ -13,7 +13,7 @@ mod ports;
 mod server;
 
 use std::convert::Infallible;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,7 @@ use self::directory::Directory;
 use self::ensemble::Ensemble;
 use self::parent::Parent;
 use self::ports::CLIENT_PORT_MAX;
+use self::server::Server;
 use crate::commands::serve::Signals;
 use crate::{Exit, Failure, profile};
 
@@ -44,7 +45,8 @@ const LEADER_POLL: Duration = Duration::from_millis(200);
     quorate dev --etcd-port 2379    also serve the etcd API\n  \
     quorate dev --dir ./ensemble --servers 5\n  \
     quorate dev --servers 1 --client-port 0 --json --control --exit-with-parent\n\n\
-    Once every port is serving, the command prints the connect string and the URL of the web console. All servers listen \
+    Once every port is serving, the command prints the connect string and the URL of the web console; on a terminal, \
+    that link also logs you in. All servers listen \
     on 127.0.0.1. A server that is killed restarts after 3 seconds, unless the control interface killed it.\n\n\
     The control interface takes POST requests without a body, and responds with JSON:\n  \
     /links               create a proxy for one client; returns its id and connect string\n  \
@@ -160,12 +162,17 @@ async fn present(
         }
     }
     let url = control.as_ref().map(Control::url);
+    // A login link has the superuser's rights, so it must not reach a log.
+    let prints_links = !given.json && io::stdout().is_terminal();
+    let link = |server: &Server| prints_links.then(|| server.login_link()).flatten();
+    let links: Vec<_> = ensemble.servers().iter().map(link).collect();
     match given.json {
         true => print_json(ensemble, directory, url)?,
-        false => print_text(ensemble, url),
+        false => print_text(ensemble, &links, url),
     }
     tokio::select! {
         never = report_leaders(ensemble), if !given.json => Ok(never),
+        never = report_new_links(ensemble, links), if prints_links => Ok(never),
         never = control::serve(control, ensemble) => Ok(never),
     }
 }
@@ -197,7 +204,7 @@ fn print_json(
     written.map_err(|error| failure!(Other: "cannot write to standard output: {error}"))
 }
 
-fn print_text(ensemble: &Ensemble, control: Option<&str>) {
+fn print_text(ensemble: &Ensemble, links: &[Option<String>], control: Option<&str>) {
     let servers = ensemble.servers();
     for server in servers {
         say!(std: "server {}: {}, process {}, log {}", server.id, server.client_address(), server.pid(),
@@ -208,12 +215,31 @@ fn print_text(ensemble: &Ensemble, control: Option<&str>) {
     if !endpoints.is_empty() {
         say!(std: "etcd endpoints: {}", endpoints.join(","));
     }
-    let consoles = servers.iter().map(|it| it.admin_url() + "/console/");
+    let consoles = servers.iter().zip(links).map(|(server, link)| {
+        link.clone()
+            .unwrap_or_else(|| server.admin_url() + "/console/")
+    });
     say!(std: "console: {}", consoles.collect::<Vec<_>>().join(" "));
     if let Some(url) = control {
         say!(std: "control: {url}");
     }
     say!(std: "press Ctrl-C to stop all servers");
+}
+
+/// Prints the login link of each server that has restarted or started late.
+async fn report_new_links(ensemble: &Ensemble, mut printed: Vec<Option<String>>) -> Infallible {
+    loop {
+        sleep(LEADER_POLL).await;
+        for (server, printed) in ensemble.servers().iter().zip(&mut printed) {
+            if let Some(link) = server
+                .login_link()
+                .filter(|it| printed.as_ref() != Some(it))
+            {
+                say!(std: "console of server {}: {link}", server.id);
+                *printed = Some(link);
+            }
+        }
+    }
 }
 
 async fn report_leaders(ensemble: &Ensemble) -> Infallible {

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_client::{ConnectString, FourLetterWords};
+use quorate_server::admin::access::ACCESS_FILE;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -121,6 +122,14 @@ impl Server {
 
     pub(super) fn admin_url(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports.admin)
+    }
+
+    /// Returns a link that logs in to the console, if the server is serving. It changes when the server restarts.
+    pub(super) fn login_link(&self) -> Option<String> {
+        let access = fs::read_to_string(self.data().join(ACCESS_FILE)).ok();
+        let access = access.filter(|_| self.is_ready())?;
+        let (_, key) = access.trim().split_once(' ')?;
+        Some(quorate_console::login_link(&self.admin_url(), key))
     }
 
     pub(super) fn data(&self) -> PathBuf {

@@ -16,14 +16,15 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use quorate_state::State;
 
 use super::family::{Family, Number, Samples};
+use crate::admin::visitor::Visitor;
 use crate::metrics::{Loading, SharedSizes, process};
 use crate::replica::outbox::Disconnect;
 use crate::serving::node::Node;
 use crate::system::summary::Summary;
 use crate::system::times::Times;
 
-/// All metrics of a server, as they are now.
-pub(crate) fn families(server: &Node) -> Vec<Family> {
+/// All metrics of a server as they are now, with aliases for the paths that `visitor` may not read.
+pub(crate) fn families(server: &Node, visitor: &Visitor) -> Vec<Family> {
     let mut sheet = Sheet::default();
     gauges(server, &mut sheet);
     if server.is_ensemble() {
@@ -37,6 +38,11 @@ pub(crate) fn families(server: &Node) -> Vec<Family> {
     etcd::add(server, &mut sheet);
     archive(server, &mut sheet);
     backups(server, &mut sheet);
+    visitor.filter(server, |filter| {
+        for family in &mut sheet.0 {
+            family.hide_protected_paths(filter);
+        }
+    });
     sheet.0
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
+use crate::admin::visitor::PathFilter;
 use crate::system::summary::Summary;
 use crate::system::times::Times;
 
@@ -21,6 +22,35 @@ pub(crate) const SEQUENCE_NUMBERS_LEFT: &str = "quorate_sequence_numbers_left";
 pub(crate) const LIMIT_EXCEEDED: &str = "quorate_limit_exceeded_total";
 
 impl Family {
+    /// Replaces the paths that a visitor may not read, and keeps their samples.
+    pub(in crate::admin) fn hide_protected_paths(&mut self, filter: &mut PathFilter<'_>) {
+        let labels: Vec<&mut Labels> = match &mut self.samples {
+            Samples::Counters(all) | Samples::Gauges(all) => {
+                all.iter_mut().map(|(labels, _)| labels).collect()
+            }
+            Samples::Histograms(all) => all.iter_mut().map(|(labels, _)| labels).collect(),
+            Samples::ByKey(all) => {
+                for (key, _) in all {
+                    filter.hide_namespace(key);
+                }
+                return;
+            }
+            Samples::Counter(_) | Samples::Gauge(_) | Samples::Times(_) | Samples::Numbers(_) => {
+                return;
+            }
+        };
+        for labels in labels {
+            match labels.as_mut_slice() {
+                [("scope", kind), ("name", name), ..] => filter.hide_scope(kind, name),
+                labels => {
+                    for (_, path) in labels.iter_mut().filter(|(name, _)| *name == PATH_LABEL) {
+                        filter.hide_lock(path);
+                    }
+                }
+            }
+        }
+    }
+
     /// Removes the samples that describe a path.
     pub(crate) fn hide_paths(&mut self) {
         let has_no_path = |labels: &Labels| labels.iter().all(|(name, _)| *name != PATH_LABEL);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -15,7 +15,8 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::prometheus::{self, CONTENT_TYPE, Wanted};
-use crate::admin::http;
+use crate::admin::http::{self, Peer};
+use crate::admin::visitor::Visitor;
 use crate::security::tls::Credentials;
 use crate::serving::node::Node;
 use crate::system::network::Stream;
@@ -62,11 +63,15 @@ pub(crate) async fn serve(
     http::serve_with(listener, router, IDLE, secure, stop).await;
 }
 
-async fn metrics(State(shared): State<Shared>, uri: Uri) -> Response {
-    let wanted = Wanted::by(uri.query());
+async fn metrics(
+    State(shared): State<Shared>,
+    Extension(peer): Extension<Peer>,
+    uri: Uri,
+) -> Response {
+    let (wanted, visitor) = (Wanted::by(uri.query()), Visitor::at(peer.address.ip()));
     let _turn = shared.turn.lock().await;
     let server = Arc::clone(&shared.server);
-    match tasks::blocking(move || prometheus::page(&server, &wanted)).await {
+    match tasks::blocking(move || prometheus::page(&server, &visitor, &wanted)).await {
         Ok(page) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], page).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

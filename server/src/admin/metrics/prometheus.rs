@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use super::families;
 use super::family::{Family, Histogram, Labels, Number, Samples};
+use crate::admin::visitor::Visitor;
 pub use crate::compat::served::{render, render_without_paths};
 use crate::serving::node::Node;
 use crate::system::text::printable_except;
@@ -50,13 +51,13 @@ pub(in crate::admin) fn decoded(text: &str) -> String {
 }
 
 /// Renders the metrics of a server. It reads `/proc` and the state, so call it on a thread that may block.
-pub(crate) fn page(server: &Node, wanted: &Wanted) -> String {
-    render_families(server, &families(server), wanted)
+pub(crate) fn page(server: &Node, visitor: &Visitor, wanted: &Wanted) -> String {
+    render_families(server, &families(server, visitor), wanted)
 }
 
 /// Like [`page`], but names no znode or key, for readers who may not be allowed to see them.
 pub(crate) fn page_without_paths(server: &Node, wanted: &Wanted) -> String {
-    let mut families = families(server);
+    let mut families = families(server, &Visitor::default());
     families.iter_mut().for_each(Family::hide_paths);
     render_families(server, &families, wanted)
 }

@@ -438,7 +438,7 @@ impl Core {
             Route::Log(write) if gate::tampers_with_limits(&write, &self.identities) => {
                 self.refuse(received, op, ErrorCode::NoAuth);
             }
-            Route::Log(write) if gate::stores_invalid_limits(&write) => {
+            Route::Log(write) if gate::stores_invalid_limits(&write, &self.identities) => {
                 self.refuse(received, op, ErrorCode::BadArguments);
             }
             Route::Log(mut write) => {

@@ -16,6 +16,7 @@ use quorate_state::{Query, WatcherType, Write};
 
 use crate::clients::dispatch::Route;
 use crate::replica::outbox::{LocalRequest, OpenSession};
+use crate::serving::inside::OWN_ADDRESS;
 use crate::serving::memory::Allowance;
 use crate::serving::node::Node;
 use crate::traffic::limits::{self, Demand, Policy};
@@ -65,10 +66,12 @@ pub(super) fn tampers_with_limits(write: &Write, identities: &[Id]) -> bool {
         && !identities.iter().any(Id::is_superuser)
 }
 
-/// Returns true if a write would store data that is not valid in the znode with the limits.
-pub(super) fn stores_invalid_limits(write: &Write) -> bool {
+/// Returns true if a write would store limits that are not valid, or that would have no effect. The server's own session is
+/// exempt: it validates what it adds, and keeps the entries of a later release.
+pub(super) fn stores_invalid_limits(write: &Write, identities: &[Id]) -> bool {
     targets::data_of_write(write)
-        .any(|(path, data)| path == limits::PATH && Policy::decode(data).is_err())
+        .any(|(path, data)| path == limits::PATH && !Policy::is_understood(data))
+        && !identities.contains(&Id::ip(OWN_ADDRESS.ip()))
 }
 
 pub(super) fn sets_watch(route: &Route) -> bool {

@@ -285,6 +285,15 @@ impl Policy {
         }
     }
 
+    /// Returns true if `data` is valid, and this release would enforce all of it. Unlike [`Policy::decode`], it therefore
+    /// rejects a misspelt name.
+    pub(crate) fn is_understood(data: &[u8]) -> bool {
+        let fields = serde_json::from_slice::<serde_json::Map<_, _>>(data).unwrap_or_default();
+        let is_known = |name: &String| name == "limits" || name == "enforce_quotas";
+        let has_meaning = |policy: Self| policy.limits.iter().all(|it| it.meaning().is_some());
+        fields.keys().all(is_known) && Self::decode(data).is_ok_and(has_meaning)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("texts and numbers can be encoded")
     }

@@ -15,6 +15,7 @@ use super::super::gate::{self};
 use super::super::handshake::{self, Opening};
 use super::{Connection, READS_OF_A_WRITER_MAX};
 use crate::admin::four_letter::{self, Word};
+use crate::admin::visitor::Visitor;
 use crate::clients::dispatch::Route;
 use crate::clients::entry_points::entry_point;
 use crate::consensus::membership::change::Requester;
@@ -298,8 +299,9 @@ impl Connection {
 
     /// Answers a command of the administrators', unless more of it is to come.
     async fn answer_word(&mut self, word: Word, number: Option<i64>) -> Result<(), Disconnect> {
+        let visitor = Visitor::at(self.outbox.peer().ip());
         // On the heap, as it is done once.
-        let answer = four_letter::answer_by_leader(&self.shared.server, word, number);
+        let answer = four_letter::answer_by_leader(&self.shared.server, &visitor, word, number);
         let answer = Box::pin(answer);
         let Some(answer) = answer.await else {
             return Ok(());
