@@ -141,7 +141,10 @@ fn causes(history: &[Tenure]) -> Vec<(&str, Option<Cause>)> {
 
 #[test]
 fn a_pair_is_one_contender_that_kazoo_waits_for_while_it_has_its_companion() {
-    let mut scene = Scene::default();
+    let mut scene = Scene {
+        locks: Locks::new(10, 10),
+        ..Scene::default()
+    };
     let (ours, kazoo) = (scene.open(), scene.open());
     scene.create(ours, "/e", "", 0);
     let mark = "/e/_c_00112233445566778899aabbccddeeff-";
