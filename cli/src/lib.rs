@@ -182,15 +182,14 @@ fn abort_on_panic() {
 #[doc(hidden)]
 pub fn main() -> ExitCode {
     abort_on_panic();
-    match run() {
-        Ok(exit) => exit.into(),
-        Err(failure) => {
-            if !failure.message.is_empty() {
-                print::error(format!("quorate: {}", failure.message));
-            }
-            failure.exit.into()
+    let exit = run().unwrap_or_else(|failure| {
+        if !failure.message.is_empty() {
+            print::error(format!("quorate: {}", failure.message));
         }
-    }
+        failure.exit
+    });
+    online::die_if_interrupted(exit);
+    exit.into()
 }
 
 fn run() -> Result<Exit, Failure> {

@@ -13,6 +13,19 @@ pub(crate) fn host_name() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
+/// An entry of the process table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Process {
+    pub(crate) id: i32,
+    pub(crate) parent: i32,
+    /// 0 if the group began outside this PID namespace.
+    pub(crate) group: i32,
+    /// It has begun to exit, and may have closed its descriptors.
+    pub(crate) is_exiting: bool,
+    /// All of its threads have exited.
+    pub(crate) is_dead: bool,
+}
+
 #[cfg(target_os = "linux")]
 mod linux {
     use std::ffi::CStr;
@@ -24,6 +37,8 @@ mod linux {
     use rustix::net::RecvFlags;
     use rustix::process::{Pid, Rlimit, Signal, getpid};
     use rustix::time::ClockId;
+
+    use super::Process;
 
     /// Whether all descendants of a process can be found and stopped, even after their parent has exited.
     pub(crate) const TRACKS_DESCENDANTS: bool = true;
@@ -87,6 +102,46 @@ mod linux {
         fs::read_link(format!("/proc/{}/cwd", process.as_raw_pid())).ok()
     }
 
+    /// Returns true if a signal's `si_code` is `SI_KERNEL`, as for a signal from a terminal.
+    pub(crate) fn is_from_kernel(code: i32) -> bool {
+        code == 0x80
+    }
+
+    /// Lists all processes.
+    pub(crate) fn processes() -> Vec<Process> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let read = |entry: fs::DirEntry| {
+            let id = entry.file_name().to_str()?.parse().ok()?;
+            parse_stat(id, &fs::read(entry.path().join("stat")).ok()?)
+        };
+        entries.filter_map(read).collect()
+    }
+
+    /// Parses `7 (name) S 1 7 ..`, in which the name may contain anything.
+    fn parse_stat(id: i32, stat: &[u8]) -> Option<Process> {
+        const PF_EXITING: u32 = 4;
+        let stat = String::from_utf8_lossy(stat);
+        let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
+        let field = |number: usize| fields.get(number - 3).copied();
+        // The state and the flags are those of the main thread, which can exit before the others.
+        let has_exited = matches!(field(3)?, "Z" | "X");
+        Some(Process {
+            id,
+            parent: field(4)?.parse().ok()?,
+            group: field(5)?.parse().ok()?,
+            is_exiting: !has_exited && field(9)?.parse::<u32>().ok()? & PF_EXITING != 0,
+            is_dead: has_exited && matches!(field(20)?, "0" | "1"),
+        })
+    }
+
+    /// Returns true if a process has the pipe with this inode open.
+    pub(crate) fn has_pipe_open(process: i32, inode: u64) -> bool {
+        let pipe = PathBuf::from(format!("pipe:[{inode}]"));
+        let descriptors = fs::read_dir(format!("/proc/{process}/fd"));
+        let mut descriptors = descriptors.into_iter().flatten().flatten();
+        descriptors.any(|it| fs::read_link(it.path()).is_ok_and(|target| target == pipe))
+    }
+
     /// Returns a field of `/proc/PID/stat` after the name, by its number in `proc_pid_stat(5)`.
     fn stat_field(process: Pid, number: usize) -> Option<String> {
         // The process IDs in /proc are of no use if it belongs to another namespace.
@@ -140,6 +195,34 @@ mod linux {
             tracing::debug!(%error, "cannot change the transparent huge page setting; keeping the system default");
         }
     }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+
+        fn parse(start: &[u8], flags: u32, threads: u32) -> Process {
+            let rest = format!(" 3 5 7 0 -1 {flags} 99 0 0 0 0 0 0 0 20 0 {threads} 0 815");
+            parse_stat(7, &[start, rest.as_bytes()].concat()).unwrap()
+        }
+
+        #[test]
+        fn a_name_cannot_hide_the_parent() {
+            let process = parse(b"7 (a) Z 9 (b\xff)) R", 0, 1);
+            assert_eq!(
+                (process.parent, process.group, process.is_dead),
+                (3, 5, false)
+            );
+            assert_eq!(parse_stat(7, b""), None);
+        }
+
+        #[test]
+        fn a_process_lives_as_long_as_one_of_its_threads() {
+            let state = |it: Process| (it.is_exiting, it.is_dead);
+            assert_eq!(state(parse(b"7 (a) Z", 4_227_084, 2)), (false, false));
+            assert_eq!(state(parse(b"7 (a) R", 4_227_084, 1)), (true, false));
+            assert_eq!(state(parse(b"7 (a) Z", 4_227_084, 1)), (false, true));
+        }
+    }
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -153,6 +236,8 @@ mod other {
     use rustix::net::RecvFlags;
     use rustix::process::{Pid, Rlimit};
     use rustix::time::ClockId;
+
+    use super::Process;
 
     pub(crate) const TRACKS_DESCENDANTS: bool = false;
     pub(crate) const VERIFIES_FROM_DISK: bool = false;
@@ -195,6 +280,36 @@ mod other {
 
     pub(crate) fn working_directory(_: Pid) -> Option<PathBuf> {
         None
+    }
+
+    /// The origin is not known here, so Ctrl-C is forwarded to a command that has already received it.
+    pub(crate) fn is_from_kernel(_: i32) -> bool {
+        false
+    }
+
+    pub(crate) fn processes() -> Vec<Process> {
+        let arguments = "-A -o pid= -o ppid= -o pgid= -o state= -o comm=".split(' ');
+        let output = Command::new("/bin/ps").args(arguments).output();
+        let table = output.map(|it| it.stdout).unwrap_or_default();
+        let parse = |line: &str| {
+            let mut fields = line.split_ascii_whitespace();
+            let process = Process {
+                id: fields.next()?.parse().ok()?,
+                parent: fields.next()?.parse().ok()?,
+                group: fields.next()?.parse().ok()?,
+                is_exiting: false,
+                is_dead: fields.next()?.starts_with('Z'),
+            };
+            (fields.next() != Some("/bin/ps")).then_some(process)
+        };
+        String::from_utf8_lossy(&table)
+            .lines()
+            .filter_map(parse)
+            .collect()
+    }
+
+    pub(crate) fn has_pipe_open(_: i32, _: u64) -> bool {
+        false
     }
 
     pub(crate) fn is_zombie(_: Pid) -> bool {

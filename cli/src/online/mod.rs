@@ -41,6 +41,7 @@ pub(crate) use self::connection::{AdminLogin, AdminTls};
 pub(crate) use self::contexts_command::Contexts;
 pub(crate) use self::lock::part_of_a_lock;
 pub(crate) use self::shell::Shell;
+pub(crate) use self::signals::die_if_interrupted;
 pub(crate) use self::verbs::Verb;
 use crate::{Exit, Failure};
 

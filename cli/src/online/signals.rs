@@ -1,11 +1,13 @@
 //! Signals that others send to this process, and how long it may take to end then.
 
-use std::io;
-use std::task::Poll;
+use std::io::{self, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use rustix::process::Signal;
-use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
+use rustix::process::{Signal, getpid};
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use tokio::net::UnixStream;
 
 use crate::Exit;
 
@@ -26,8 +28,19 @@ const FOR_COMMANDS: [Signal; 6] = [
 /// Those by which a terminal stops a process.
 const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
+/// This process has caught a SIGINT.
+static WAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// A signal that this process has caught.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Caught {
+    pub(super) signal: Signal,
+    /// It came from a key such as Ctrl-C, so the whole process group has received it.
+    pub(super) is_typed: bool,
+}
+
 pub(super) struct Signals {
-    caught: Vec<(Signal, Stream)>,
+    delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
     /// One that has come has told this process to end.
     pub(super) is_told: bool,
     /// The same without SIGHUP, which has many a command read its configuration and go on.
@@ -49,14 +62,13 @@ impl Signals {
         Self::catch(&STOPS)
     }
 
-    fn catch(signals: &[Signal]) -> io::Result<Self> {
+    pub(super) fn catch(signals: &[Signal]) -> io::Result<Self> {
         let ignored = crate::platform::ignored_signals();
-        let caught = signals
-            .iter()
-            .filter(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0)
-            .map(|&caught| Ok((caught, signal(SignalKind::from_raw(caught.as_raw()))?)));
+        let numbers = signals.iter().map(|signal| signal.as_raw());
+        let numbers = numbers.filter(|number| ignored & (1 << (number - 1)) == 0);
+        let (read, write) = UnixStream::pair()?;
         Ok(Self {
-            caught: caught.collect::<io::Result<_>>()?,
+            delivery: SignalDelivery::with_pipe(read, write.into_std()?, WithRawSiginfo, numbers)?,
             is_told: false,
             ended_by: None,
         })
@@ -64,20 +76,46 @@ impl Signals {
 
     /// Cancel safe.
     pub(super) async fn next(&mut self) -> Signal {
-        let signal = std::future::poll_fn(|context| {
-            for (signal, stream) in &mut self.caught {
-                if stream.poll_recv(context).is_ready() {
-                    return Poll::Ready(*signal);
-                }
+        self.next_caught().await.signal
+    }
+
+    /// Like [`Self::next`], with the signal's origin.
+    pub(super) async fn next_caught(&mut self) -> Caught {
+        loop {
+            if let Some(caught) = self.pending() {
+                return caught;
             }
-            Poll::Pending
-        });
-        let signal = signal.await;
+            let wakeups = self.delivery.get_read();
+            if wakeups.readable().await.is_err() {
+                // The runtime is shutting down.
+                return std::future::pending().await;
+            }
+            let _ = wakeups.try_read(&mut [0]);
+        }
+    }
+
+    /// Takes a signal that has already arrived.
+    pub(super) fn pending(&mut self) -> Option<Caught> {
+        let info = self.delivery.pending().next()?;
+        let signal = Signal::from_named_raw(info.si_signo)?;
         self.is_told |= ENDS.contains(&signal);
         if [Signal::INT, Signal::TERM].contains(&signal) {
             self.ended_by = Some(signal);
         }
-        signal
+        WAS_INTERRUPTED.fetch_or(signal == Signal::INT, Relaxed);
+        let is_typed = [Signal::INT, Signal::QUIT].contains(&signal)
+            && crate::platform::is_from_kernel(info.si_code);
+        Some(Caught { signal, is_typed })
+    }
+}
+
+/// Ends this process by SIGINT if `exit` reports a SIGINT that it has caught. A shell shows 130 in both cases, but bash
+/// continues its script after Ctrl-C unless the child died of the signal.
+pub(crate) fn die_if_interrupted(exit: Exit) {
+    // The first process of a container cannot kill itself.
+    if exit == ended_by(Signal::INT) && WAS_INTERRUPTED.load(Relaxed) && !getpid().is_init() {
+        let _ = io::stdout().flush();
+        let _ = signal_hook::low_level::emulate_default_handler(Signal::INT.as_raw());
     }
 }
 

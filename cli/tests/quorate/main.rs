@@ -17,6 +17,7 @@ mod fixture;
 mod https;
 mod isolation;
 mod lines;
+mod lock;
 mod log_entries;
 mod log_file;
 mod lone;

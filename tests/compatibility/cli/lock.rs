@@ -1,16 +1,15 @@
 //! Locks and elections around commands, and who holds them.
 
-use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
 use quorate_client::blocking::Client;
-use quorate_tests::process::{Signal, run};
+use quorate_tests::process::Signal;
 use quorate_tests::server::quorate_binary;
 use quorate_tests::subjects::{Server, each_product_shared};
 use quorate_tests::this_test::{assert_begins, assert_has, assert_names, until};
 use rustix::process::{Pid, test_kill_process};
 
-use crate::cli::run::{LIMIT, Running, Words, program, quorate, quorate_fed, refused, said};
+use crate::cli::run::{Running, Words, program, quorate, quorate_fed, refused, said};
 
 /// The complaint of one that has given up.
 fn not_obtained(server: &Server, line: &str) -> String {
@@ -138,7 +137,10 @@ fn what_a_command_leaves_behind_ends_before_the_next_has_the_lock() {
         let script = format!("id=$(setsid sh -c '{daemon}' &); echo $id; exit 3");
         let done = quorate(
             &server,
-            ("lock /lock/left --grace 200ms -- sh -c", &*script),
+            (
+                "lock /lock/left --stop-background --grace 200ms -- sh -c",
+                &*script,
+            ),
         );
         assert_eq!(done.code, Some(3), "{}", done.stderr);
         let id = Pid::from_raw(done.stdout.trim().parse().unwrap()).unwrap();
@@ -393,52 +395,5 @@ fn who_says_what_is_there_instead_of_a_lock() {
         assert_names(&complaint, &["/nowhere", "no such znode"]);
         let complaint = refused(&server, "who /zookeeper", 6);
         assert_names(&complaint, &["/zookeeper", "0 bytes", "config, quota"]);
-    });
-}
-
-#[test]
-fn a_terminal_goes_to_the_command_and_comes_back() {
-    each_product_shared(|server| {
-        // Ctrl-Z does nothing, the line is for the command, and the shell reads the next one.
-        let inner = "echo ready; read line; echo command:$line; stty -a >/dev/null";
-        let quorate = quorate_binary().unwrap().display().to_string();
-        let lock = format!("{quorate} lock /lock/tty -- sh -c '{inner}'");
-        let mut terminal = program("script", &server.address().to_string());
-        let script = format!("{lock}; read next; echo shell:$next");
-        terminal
-            .args(["-qec", &script, "/dev/null"])
-            .env("SHELL", "/bin/sh");
-        let done = run(terminal, "one\ntwo\n", LIMIT).unwrap();
-        assert_has(&done.stdout, "command:one");
-        assert_has(&done.stdout, "shell:two");
-    });
-}
-
-#[test]
-fn ctrl_z_does_not_stop_a_holder_and_ctrl_c_ends_it() {
-    each_product_shared(|server| {
-        let inner = "echo ready; while :; do sleep 0.1; done";
-        let quorate = quorate_binary().unwrap().display().to_string();
-        // Where this runs in the background, nothing would heed Ctrl-C.
-        let lock = format!("env --default-signal {quorate} lock /lock/keys -- sh -c '{inner}'");
-        let mut terminal = program("script", &server.address().to_string());
-        terminal
-            .args(["-qefc", &lock, "/dev/null"])
-            .env("SHELL", "/bin/sh");
-        terminal.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut terminal = terminal.spawn().unwrap();
-        let mut keys = terminal.stdin.take().unwrap();
-        let mut shown = BufReader::new(terminal.stdout.take().unwrap());
-        let mut press = |key: &[u8], after: &str| {
-            let mut line = String::new();
-            while !line.contains(after) {
-                line.clear();
-                assert!(shown.read_line(&mut line).unwrap() > 0, "no {after}");
-            }
-            keys.write_all(key).unwrap();
-        };
-        press(b"\x1a", "ready");
-        press(b"\x03", "cannot be suspended");
-        assert_eq!(terminal.wait().unwrap().code(), Some(130));
     });
 }

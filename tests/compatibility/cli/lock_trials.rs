@@ -33,6 +33,8 @@ exec 9>>"$RECORD.held"
 flock -n 9 || echo "two $TOKEN" >>"$RECORD"
 echo "begin $TOKEN" >>"$RECORD"
 setsid sh -c 'trap "" TERM; while :; do echo "step $TOKEN" >>"$RECORD"; sleep 0.02; done' &
+# Half of the holders of a lock have only background work left when the fault happens.
+[ "$EXITS" = true ] && exit
 wait
 sleep 60
 "#;
@@ -74,7 +76,7 @@ fn the_server_of_a_holder_fails() {
 }
 
 fn try_faults(servers: u64, faults: &[(&str, Fault)]) {
-    let trials = number("QUORATE_TRIALS").unwrap_or(2);
+    let trials = number("QUORATE_TRIALS").unwrap_or(3);
     let product = match std::env::var("QUORATE_TRIAL_SERVERS").as_deref() {
         Ok("apache") => Product::ApacheZookeeper,
         _ => Product::Quorate,
@@ -101,7 +103,12 @@ fn round(ensemble: &mut Ensemble, fault: Fault, numbers: &[usize]) -> Duration {
         let started = numbers.iter().map(|number| {
             let record = folder.path().join(number.to_string());
             let verb = if number % 2 == 0 { "lock" } else { "elect" };
-            Contender::start(record, &format!("{verb} /{fault:?}-{number}"), server)
+            Contender::start(
+                record,
+                &format!("{verb} /{fault:?}-{number}"),
+                server,
+                number % 4 == 2,
+            )
         });
         started.collect()
     };
@@ -161,12 +168,13 @@ struct Contender {
 }
 
 impl Contender {
-    fn start(record: PathBuf, verb: &str, server: SocketAddr) -> Self {
+    fn start(record: PathBuf, verb: &str, server: SocketAddr, exits: bool) -> Self {
         let verb = format!("{verb} --session-timeout 3s --grace 1s -- sh -c");
         let work = format!("export TOKEN=$QUORATE_LOCK_TOKEN; {WORK}");
         let mut command = command_at(&server.to_string(), (&*verb, &*work));
         let child = command
             .env("RECORD", &record)
+            .env("EXITS", exits.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(record.with_extension("log")).unwrap())

@@ -5,6 +5,7 @@ mod browse;
 mod cluster;
 mod contexts;
 mod lock;
+mod lock_terminal;
 mod lock_trials;
 mod login;
 mod login_link;

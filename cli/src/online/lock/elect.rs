@@ -26,6 +26,7 @@ use crate::online::verb::*;
          or a container restart policy.\n\n\
          With --rank, a leader whose command fails, whose check fails or that dies has the lowest rank for a minute, and \
          for up to an hour after repeated failures, even if it is restarted. See 'quorate clear-penalties'.\n\n\
+         Processes that outlive the command receive SIGTERM after --grace, unless --wait-for-background is given.\n\n\
          {PROMISES}\n\n\
          {EXIT_CODES}"
     ))]

@@ -23,6 +23,8 @@ use crate::online::verb::*;
          command also receives QUORATE_PERIOD, such as 2026-12-22, and QUORATE_ATTEMPT. 'quorate get PATH' shows the latest \
          run. A new job counts days and months in the time zone of CRON_TZ, TZ or the system, and all hosts then follow \
          that zone. Shorter periods are counted in UTC. An invocation waits for the servers and the lock until its period ends.\n\n\
+         As with flock, background processes keep the lock until they exit. quorate waits for them, and names them after \
+         --grace. A daemon that has closed its inherited descriptors and called setsid keeps running without the lock.\n\n\
          {PROMISES}\n\n\
          {EXIT_CODES}"
     ))]

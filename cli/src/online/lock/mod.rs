@@ -11,6 +11,7 @@ mod history;
 pub(super) mod hold;
 pub(super) mod limit;
 mod line;
+mod nested;
 mod options;
 pub(super) mod penalties;
 mod period;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_client::OnExpiry;
 
+use super::guard::Background;
 use super::health::Check;
 use crate::online::verb::*;
 
@@ -15,9 +16,10 @@ use crate::online::verb::*;
 pub(super) const EXIT_CODES: &str = "Exit codes:\n  \
     the command's exit code, or 128 + N if signal N killed it\n  \
     123  the lock or leadership was lost or revoked, or --check failed, so the command was stopped;\n       \
-    or the command exited with 0, but the lock may have been lost before that\n  \
+    or the command exited with 0, but the lock may have been lost before that,\n       \
+    or its background processes were stopped without --stop-background\n  \
     124  not acquired within --wait, or before the period of --every ended\n  \
-    125  quorate failed before the command ran\n  \
+    125  quorate failed before the command ran, or its caller holds the lock\n  \
     126  the command is not executable\n  \
     127  the command was not found";
 
@@ -26,12 +28,12 @@ pub(super) const PROMISES: &str = "Environment of the command:\n  \
     rejects lower tokens is safe from a former holder's late writes\n  \
     QUORATE_LOCK_PATH     PATH\n  \
     QUORATE_LOCK_SESSION  ID of the session that holds the lock\n  \
+    QUORATE_LOCK_CHAIN    that ID and those of enclosing locks, for nested calls\n  \
     QUORATE_LEASE_MS      session timeout in milliseconds\n\n\
     If no server is reachable for two thirds of the session timeout, the command receives SIGTERM. After --grace, and \
     always before another client can acquire the lock, the command and all its descendants receive SIGKILL. The same \
     happens if quorate itself is paused or killed. SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are \
-    forwarded to the command; Ctrl-Z does not suspend it. The lock is released once all of the command's processes \
-    have exited; any that it leaves running receive SIGTERM after --grace, unless --wait-for-background is given.\n\n\
+    forwarded to the command; Ctrl-Z does not suspend it. Ctrl-C reaches both the command and the calling script.\n\n\
     On Linux, if quorate is killed, its lock-guard process stops the command and then closes the session, so the next \
     holder does not wait for the session timeout.\n\n\
     --check also runs before the command starts. If it probes the command itself, skip it until then: \
@@ -40,7 +42,7 @@ pub(super) const PROMISES: &str = "Environment of the command:\n  \
     (run quorate under sudo, not the command), or anything while the whole machine is frozen. If quorate and its \
     lock-guard process are killed together, the command dies but its descendants may survive; if both are paused, the \
     command keeps running until they resume. A store that checks the fencing token is safe in these cases too. On \
-    macOS, the command survives if both processes are killed, and descendants that leave its process group are not \
+    macOS, the command survives if both processes are killed, and descendants that outlive their parent are not \
     tracked.";
 
 /// What both are told.
@@ -60,10 +62,13 @@ pub(crate) struct Options {
     /// Maximum time between SIGTERM and SIGKILL; shortened if the session would expire first
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s")]
     pub(super) grace: Duration,
-    /// After the command exits, keep the lock until its background processes have exited too, instead of stopping them
-    /// after --grace; their exit codes are ignored. Linux only
+    /// Keep the lock until even daemons have exited. The exit codes of the processes that outlive the command are ignored.
+    /// Linux only
     #[arg(long, requires = "COMMAND")]
-    pub(super) wait_for_background: bool,
+    wait_for_background: bool,
+    /// Stop the processes that outlive the command. They have --grace to exit, and the exit code remains the command's
+    #[arg(long, requires = "COMMAND", conflicts_with = "wait_for_background")]
+    stop_background: bool,
     /// Wait this long if the previous holder did not release cleanly, so that its in-flight requests can finish
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "0s")]
     pub(super) lock_delay: Duration,
@@ -105,6 +110,20 @@ impl Options {
                 refused(127, format!("command not found: {}", program.display()))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// What happens to the processes that outlive the command.
+    pub(super) fn background(&self, is_election: bool) -> Background {
+        if self.stop_background {
+            Background::Discard
+        } else if self.wait_for_background {
+            Background::AwaitAll
+        } else if is_election {
+            // The helpers of a service that has exited must not keep the leadership.
+            Background::Stop
+        } else {
+            Background::AwaitWork
         }
     }
 

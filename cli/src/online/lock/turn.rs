@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_client::TicketFile;
 use quorate_recipes::{CancellationToken, Cause, Error, Lease, StopReason};
+use rustix::process::Signal;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::super::signals::{self, Signals, ended_by};
@@ -12,7 +13,7 @@ use super::super::ticket;
 use super::guard::{Guard, Task};
 use super::health::Health;
 use super::options::Options;
-use super::{escaped, failure};
+use super::{escaped, failure, nested};
 use crate::online::verb::*;
 
 const LOST: Exit = Exit::Command(123);
@@ -77,6 +78,7 @@ impl Turns {
         F: Future<Output = Result<Exit, Failure>> + Send + 'static,
     {
         let signals = Signals::for_commands().or_fail(Exit::Command(125))?;
+        let mut interrupts = Signals::catch(&[Signal::INT]).or_fail(Exit::Command(125))?;
         let stop = CancellationToken::new();
         let _dropped = stop.clone().drop_guard();
         let turns = Self {
@@ -91,7 +93,14 @@ impl Turns {
             stop,
         };
         let work = tokio::spawn(work(turns)).await;
-        work.unwrap_or_else(|error| Err(Failure::new(Exit::Other, error)))
+        let done = work.unwrap_or_else(|error| Err(Failure::new(Exit::Other, error)));
+        // As with flock, Ctrl-C stops the calling script even if the command has handled it.
+        let is_typed = std::iter::from_fn(|| interrupts.pending()).any(|it| it.is_typed);
+        if is_typed && !options.command.is_empty() {
+            let message = done.err().map(|it| it.message).unwrap_or_default();
+            return Err(Failure::new(ended_by(Signal::INT), message));
+        }
+        done
     }
 
     /// A session for the turns.
@@ -102,6 +111,26 @@ impl Turns {
             () = self.stop.cancelled() => return Ok(Waited::Interrupted(Exit::Other)),
             connected = self.options.connect(cli) => connected?,
         };
+        let is_nested = tokio::select! {
+            biased;
+            is_nested = nested::is_held_by_caller(&client, &self.path) => Ok(is_nested),
+            signal = self.signals.next() => Err(ended_by(signal)),
+        };
+        if is_nested != Ok(false) {
+            self.give_back(client.close()).await;
+            let exit = self
+                .options
+                .wait
+                .map_or(Exit::Command(125), |_| NOT_OBTAINED);
+            return match is_nested {
+                Err(interrupted) => Ok(Waited::Interrupted(interrupted)),
+                Ok(_) => Err(
+                    failure!((exit): "cannot acquire {}: the quorate command that started this process holds it, and \
+                    locks are not reentrant: remove the nested call, or unset {} if the holder does not wait for this process",
+                    escaped(&self.path), nested::VARIABLE),
+                ),
+            };
+        }
         if let Some(path) = &self.options.ticket_file {
             match ticket::keep(&client, path) {
                 Ok(file) => self.ticket_file = Some(file),
@@ -268,7 +297,7 @@ impl Turns {
         })
     }
 
-    /// Runs the command while `lease` is held. When this returns, nothing of it is left.
+    /// Runs the command while `lease` is held. When this returns, its work has ended.
     pub(super) async fn take(
         &mut self,
         guard: Guard,
@@ -284,9 +313,10 @@ impl Turns {
                 variable("QUORATE_LOCK_PATH", lease.path().to_owned()),
                 variable("QUORATE_LEASE_MS", lease_ms.to_string()),
                 variable(ticket::SESSION_VARIABLE, lease.session().to_string()),
+                variable(nested::VARIABLE, nested::chain(lease.session())),
             ],
             grace: self.options.grace,
-            wait_for_background: self.options.wait_for_background,
+            background: self.options.background(self.rejoins),
         };
         task.variables.extend(
             more.iter()
@@ -301,6 +331,12 @@ impl Turns {
                 (None, _) if self.stop.is_cancelled() => {
                     lease.relinquish_as(Cause::ShutDown, "interrupted");
                 }
+                (None, 0) if ended.is_incomplete => {
+                    lease.relinquish_as(
+                        Cause::Failed,
+                        "the command's background processes were stopped",
+                    );
+                }
                 (None, 0) => {}
                 // A shell reports a killed child in the same way.
                 (None, code @ 129..=192) => {
@@ -313,7 +349,10 @@ impl Turns {
                     lease.relinquish_as(Cause::Failed, format!("the command exited with {code}"));
                 }
             }
-            return Ended::ByItself(Exit::Command(ended.code));
+            return Ended::ByItself(match ended.code {
+                0 if ended.is_incomplete => LOST,
+                code => Exit::Command(code),
+            });
         }
         // The lease clock may know more than the task that looks at it.
         lease.is_held();

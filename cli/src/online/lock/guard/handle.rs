@@ -20,6 +20,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::messages::{Gone, Order, Session, Task, Until, line, now};
+use super::terminal::controlling_terminal;
 use super::{KEEPER, descendants, this_binary};
 use crate::online::connection::Options;
 use crate::online::contexts::Context;
@@ -31,8 +32,8 @@ use crate::platform::{RECEIVE_DESCRIPTOR, TRACKS_DESCENDANTS, adopt_orphans};
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Printed once on a platform that cannot track descendants.
-const UNTRACKED: &str = "warning: on this platform, a process can outlive the lock if it outlives the command or leaves its \
-    process group, or if lock-guard is killed: make the protected resource check the fencing token";
+const UNTRACKED: &str = "warning: on this platform, a process can outlive the lock if it outlives its parent or leaves the \
+    command's process group, or if lock-guard is killed: make the protected resource check the fencing token";
 
 /// The guards that have a [`Guard`]. They must not be reaped behind its back, or their ids could be reused.
 static GUARDS: parking_lot::Mutex<Vec<Pid>> = parking_lot::Mutex::new(Vec::new());
@@ -62,15 +63,6 @@ impl Drop for Guard {
         let _ = rustix::io::write(self.orders.as_ref(), &line(&Order::Dismiss));
         GUARDS.lock().retain(|guard| *guard != self.process);
     }
-}
-
-/// Nothing of the command is left.
-#[derive(Clone, Copy, Debug)]
-pub(in super::super) struct Ended {
-    /// The command's exit code, or 128 and the signal that has ended it.
-    pub(in super::super) code: u8,
-    /// It was told to stop, and did not end by itself.
-    pub(in super::super) was_told: bool,
 }
 
 impl Guard {
@@ -125,7 +117,7 @@ impl Guard {
         }
     }
 
-    /// Runs a command while `lease` is held. Returns when nothing of it is left: then the lock may be given back.
+    /// Runs a command while `lease` is held. Returns when its work has ended: then the lock may be given back.
     ///
     /// The command is told to stop when the lease says so, or when `stop` is cancelled.
     pub(in super::super) async fn run(
@@ -134,11 +126,25 @@ impl Guard {
         lease: &Lease,
         signals: &mut Signals,
         stop: &CancellationToken,
-    ) -> Ended {
+    ) -> Gone {
         let look = lease.client().session_timeout() / 48;
         self.send_session().await;
+        // The terminal stops the command's whole process group, in which this process must keep the session alive.
+        let stops = controlling_terminal().map(|_| Signals::stops()).transpose();
+        let mut stops = match stops {
+            Ok(stops) => stops,
+            Err(error) => {
+                say(&format!("cannot start the command: {error}"));
+                return Gone::failed(125, false);
+            }
+        };
+        // The command has missed these, even if they were typed.
+        let early: Vec<_> = std::iter::from_fn(|| signals.pending()).collect();
         let mut until = Until::of(lease);
         let mut is_obeyed = self.say(&Order::Begin(task, until)).await;
+        for caught in early {
+            is_obeyed &= self.say(&Order::Signal(caught.signal.as_raw())).await;
+        }
         let (mut is_told, mut is_lost) = (false, false);
         while is_obeyed {
             let order = tokio::select! {
@@ -147,7 +153,7 @@ impl Guard {
                 report = self.reports.next_line() => match gone(report) {
                     Some(gone) => {
                         self.wait().await;
-                        return Ended { code: gone.code, was_told: gone.was_told };
+                        return gone;
                     }
                     None => break,
                 },
@@ -164,7 +170,11 @@ impl Guard {
                     is_told = true;
                     Some(Order::Stop)
                 }
-                signal = signals.next() => Some(Order::Signal(signal.as_raw())),
+                caught = signals.next_caught() => Some(match caught.is_typed {
+                    true => Order::Typed(caught.signal.as_raw()),
+                    false => Order::Signal(caught.signal.as_raw()),
+                }),
+                Some(stop) = async { Some(stops.as_mut()?.next().await) } => Some(Order::Typed(stop.as_raw())),
                 () = tokio::time::sleep(look) => None,
             };
             if let Some(order) = order {
@@ -188,10 +198,7 @@ impl Guard {
         // It may have ended in order just before it was told something.
         let report = tokio::time::timeout(PATIENCE, self.reports.next_line()).await;
         if let Some(gone) = report.ok().and_then(gone) {
-            return Ended {
-                code: gone.code,
-                was_told: gone.was_told,
-            };
+            return gone;
         }
         if !is_told {
             say(match TRACKS_DESCENDANTS {
@@ -201,16 +208,21 @@ impl Guard {
                 }
             });
         }
-        Ended {
-            code: 128 + 9,
-            was_told: is_told,
-        }
+        Gone::failed(128 + 9, is_told)
     }
 
     async fn say(&mut self, order: &Order) -> bool {
         let line = line(order);
         let said = tokio::time::timeout(PATIENCE, self.orders.write_all(&line));
-        matches!(said.await, Ok(Ok(())))
+        match said.await {
+            Ok(Ok(())) => true,
+            // The guard has exited. Its report, or the lack of one, decides whether anything must be killed.
+            Ok(Err(error)) => matches!(
+                error.kind(),
+                io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset
+            ),
+            Err(_) => false,
+        }
     }
 
     /// A guard that was stopped, by mistake or by whoever stops all processes of a user, goes on.

@@ -8,20 +8,19 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getppid, kill_process_group, wait,
-    waitid,
-};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getppid, kill_process_group, wait};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::messages::{Gone, Order, Task, Until, line, now};
+use super::marker::Marker;
+use super::messages::{Background, Gone, Order, Task, Until, line, now};
 use super::orphan::Orphan;
-use super::terminal::{Terminal, is_pipe};
+use super::terminal::Job;
 use super::{descendants, handle, start};
 use crate::online::signals::Signals;
 use crate::online::verb::*;
+use crate::platform::{Process, TRACKS_DESCENDANTS};
 
 /// The longest pause between two looks at the clock: timers stand still while the machine sleeps.
 const LOOK: Duration = Duration::from_millis(200);
@@ -42,7 +41,7 @@ pub(super) fn run(_: Vec<OsString>) -> Result<Exit, Failure> {
     // On this thread, with which the command dies.
     let mut orphan = Orphan::new(holder);
     let kept = runtime.block_on(keep(stream, stdin, holder, &mut orphan));
-    // `keep` returns only when nothing of the command is left, or it was never started.
+    // `keep` returns only when the command and its work have ended, or it was never started.
     runtime.block_on(orphan.close_session());
     runtime.shutdown_background();
     kept.map_err(failed)?;
@@ -78,21 +77,13 @@ async fn keep(
     };
     // It may have taken long from the grant to here.
     if now() >= until.stop {
-        let gone = Gone {
-            code: 125,
-            was_told: true,
-        };
-        return reports.write_all(&line(&gone)).await;
+        return reports.write_all(&line(&Gone::failed(125, true))).await;
     }
     let mut keeper = match Keeper::start(task, until, stdin, holder) {
         Ok(keeper) => keeper,
         Err(error) => {
             say(&format!("cannot start the command: {error}"));
-            let gone = Gone {
-                code: 125,
-                was_told: false,
-            };
-            return reports.write_all(&line(&gone)).await;
+            return reports.write_all(&line(&Gone::failed(125, false))).await;
         }
     };
     let mut has_holder = true;
@@ -100,13 +91,15 @@ async fn keep(
         tokio::select! {
             order = next(), if has_holder => match order {
                 Some(Order::GoOn(until)) => keeper.until = until,
-                Some(Order::Signal(number)) => keeper.pass_on(number),
+                Some(Order::Signal(number)) => keeper.pass_on(number, false),
+                Some(Order::Typed(number)) => keeper.pass_on(number, true),
                 Some(_) => keeper.stop(),
                 None => {
                     has_holder = false;
                     keeper.stop();
                 }
             },
+            () = keeper.marker.closed() => {}
             _ = children.recv() => {}
             _ = signals.next() => {}
             _ = stops.next() => {}
@@ -116,26 +109,18 @@ async fn keep(
     let gone = Gone {
         code: keeper.code.unwrap_or(125),
         was_told: keeper.was_told,
+        is_incomplete: keeper.is_incomplete,
     };
     // The holder may be gone.
     let _ = reports.write_all(&line(&gone)).await;
     Ok(())
 }
 
-/// What happens to the processes that outlive the command.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Background {
-    /// They are stopped after the grace period.
-    Stopped,
-    /// They are part of the work.
-    Awaited,
-    /// They were awaited until a signal interrupted the work, and are now stopped after the grace period.
-    Interrupted,
-}
-
 struct Keeper {
-    /// The command's process, and its process group.
     command: Pid,
+    /// The process group that the command shares with its caller. Without one, the command leads its own.
+    job: Option<Job>,
+    marker: Marker,
     until: Until,
     grace: Duration,
     /// As the command itself has ended.
@@ -143,6 +128,10 @@ struct Keeper {
     /// When the work ended, which is not while background processes are awaited.
     ended: Option<Duration>,
     background: Background,
+    /// A signal has interrupted the work, so background processes are no longer awaited.
+    is_interrupted: bool,
+    /// When to name the background processes that keep the lock.
+    name_at: Option<Duration>,
     /// The last signal that was forwarded to background processes after the command had exited.
     forwarded: Option<i32>,
     /// When the command, or what it has left behind, was told to stop.
@@ -151,60 +140,47 @@ struct Keeper {
     was_told: bool,
     /// What the command has left behind was told as well.
     were_others_told: bool,
-    terminal: Option<Terminal>,
+    is_incomplete: bool,
     wants_terminal: bool,
     has_said: bool,
 }
 
 impl Keeper {
     fn start(task: Task, until: Until, stdin: OwnedFd, holder: Option<Pid>) -> io::Result<Self> {
-        let in_pipeline = is_pipe(&stdin) || is_pipe(io::stdout());
-        let terminal = holder.and_then(Terminal::of);
-        let gets_terminal = !in_pipeline && terminal.as_ref().is_some_and(Terminal::is_home);
-        let child = start::command(&task.words, until, gets_terminal)
+        let job = holder.and_then(Job::of);
+        let (marker, _inherited) = Marker::new()?;
+        let child = start::command(&task.words, until, job.as_ref())
             .envs(task.variables)
             .stdin(Stdio::from(stdin))
             .spawn()?;
         let command = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        let command = command.ok_or(io::ErrorKind::InvalidData)?;
-        let mut terminal = terminal;
-        if let Some(terminal) = &mut terminal
-            && gets_terminal
-        {
-            terminal.lend(command);
-        }
         Ok(Self {
-            command,
+            command: command.ok_or(io::ErrorKind::InvalidData)?,
+            job,
+            marker,
             until,
             grace: task.grace,
             code: None,
             ended: None,
-            background: match task.wait_for_background {
-                true => Background::Awaited,
-                false => Background::Stopped,
-            },
+            background: task.background,
+            is_interrupted: false,
+            name_at: None,
             forwarded: None,
             told: None,
             was_told: false,
             were_others_told: false,
-            terminal,
+            is_incomplete: false,
             wants_terminal: false,
             has_said: false,
         })
     }
 
-    /// Does what the clock demands. Returns how long to wait; `None` when nothing of the command is left.
+    /// Does what the clock demands. Returns how long to wait; `None` when the lock may be released.
     fn look(&mut self) -> Option<Duration> {
-        if self.reap() {
+        if self.is_done() {
             return None;
         }
-        self.lend_terminal();
-        if self.terminal.as_ref().is_some_and(Terminal::is_lent)
-            && self.code.is_none()
-            && descendants::waits_for_a_stopped_child(self.command)
-        {
-            self.go_on();
-        }
+        self.resume_in_foreground();
         let now = now();
         if now >= self.until.stop {
             self.stop();
@@ -222,9 +198,12 @@ impl Keeper {
             None => self.until.kill,
         };
         if now >= kill {
-            self.signal_group(Signal::KILL);
+            self.signal_own_group(Signal::KILL);
             descendants::signal_all(Signal::KILL);
             return Some(KILLING);
+        }
+        if self.name_at.take_if(|at| now >= *at).is_some() && self.spares_daemons() {
+            self.name_background();
         }
         let next = match (self.told, self.ended) {
             (Some(_), _) => kill,
@@ -234,43 +213,103 @@ impl Keeper {
         Some(next.saturating_sub(now).clamp(KILLING, LOOK))
     }
 
+    fn awaits_background(&self) -> bool {
+        matches!(
+            self.background,
+            Background::AwaitWork | Background::AwaitAll
+        ) && !self.is_interrupted
+    }
+
+    /// Returns true if the command has exited undisturbed, and only its daemons may outlive the lock.
+    fn spares_daemons(&self) -> bool {
+        self.background == Background::AwaitWork
+            && self.code.is_some()
+            && !self.is_interrupted
+            && self.told.is_none()
+    }
+
+    fn is_done(&mut self) -> bool {
+        if self.reap() {
+            return TRACKS_DESCENDANTS || self.marker.is_closed || !self.spares_daemons();
+        }
+        if !self.spares_daemons() || !self.marker.is_closed {
+            return false;
+        }
+        // An exiting process counts until its status is known, because a forwarded signal may have killed it.
+        let keeps_lock = |it: &Process| it.is_exiting || self.marker.is_work(it);
+        // A process that forks and exits during a scan hides its child from that scan.
+        if (0..2).any(|_| descendants::living().iter().any(keeps_lock)) {
+            return false;
+        }
+        self.reap() || self.spares_daemons()
+    }
+
     /// Once.
     fn stop(&mut self) {
         if self.told.is_none() {
             self.told = Some(now());
             self.was_told = self.ended.is_none();
-            self.signal_group(Signal::TERM);
+            self.signal_command(Signal::TERM);
             // What is stopped could not obey.
-            self.signal_group(Signal::CONT);
+            self.signal_command(Signal::CONT);
         }
     }
 
-    fn stop_background(&self) {
-        let names = (!self.was_told).then(descendants::describe).flatten();
-        descendants::signal_all(Signal::TERM);
-        let advice = match self.background {
-            Background::Stopped => "; pass --wait-for-background to let them finish",
-            Background::Awaited | Background::Interrupted => "",
-        };
+    fn name_background(&self) {
+        let mut work = descendants::living();
+        work.retain(|it| self.marker.is_work(it));
+        // Another user's descriptors cannot be read.
+        let names =
+            descendants::describe(&work).or_else(|| descendants::describe(&descendants::living()));
         if let Some(names) = names {
             say(&format!(
-                "the command has exited; sending SIGTERM to the processes it left running: {names}{advice}"
+                "the command has exited; keeping the lock until the processes it left running exit: {names}; pass \
+                 --stop-background to stop them instead"
             ));
         }
     }
 
-    fn pass_on(&mut self, number: i32) {
-        let Some(signal) = Signal::from_named_raw(number) else {
+    fn stop_background(&mut self) {
+        let names = descendants::describe(&descendants::living());
+        descendants::signal_all(Signal::TERM);
+        let Some(names) = names.filter(|_| !self.was_told) else {
             return;
         };
-        self.signal_group(signal);
-        self.signal_group(Signal::CONT);
-        if self.background != Background::Awaited {
+        self.is_incomplete = self.background != Background::Discard;
+        let advice = match self.background {
+            Background::Stop => {
+                "; pass --wait-for-background to let them finish, or --stop-background if they are not part of the work"
+            }
+            _ => "",
+        };
+        say(&format!(
+            "the command has exited; sending SIGTERM to the processes it left running: {names}{advice}"
+        ));
+    }
+
+    /// Handles a signal that the holder has received. If it `is_typed`, so has the rest of the job.
+    fn pass_on(&mut self, number: i32, is_typed: bool) {
+        let signal = match Signal::from_named_raw(number) {
+            None => return,
+            Some(Signal::TSTP) => return self.refuse_suspension(),
+            Some(Signal::TTIN | Signal::TTOU) => {
+                self.wants_terminal = true;
+                return;
+            }
+            Some(signal) => signal,
+        };
+        // Many programs skip their clean-up at a second Ctrl-C.
+        match is_typed && self.job.is_some() {
+            true => self.signal_own_group(signal),
+            false => self.signal_command(signal),
+        }
+        self.signal_command(Signal::CONT);
+        if !self.awaits_background() {
             return;
         }
         if self.code.is_some() {
             self.forwarded = Some(number);
-            descendants::signal_all(signal);
+            descendants::signal_those(signal, |it| !is_typed || !self.is_in_job(it));
             descendants::signal_all(Signal::CONT);
         }
         // Forwarding is not enough: a shell starts background processes with SIGINT and SIGQUIT ignored.
@@ -281,17 +320,32 @@ impl Keeper {
 
     /// Stops waiting for background processes because of `signal`. An earlier success of the command no longer counts.
     fn interrupt_background(&mut self, signal: i32) {
-        if self.background != Background::Awaited {
+        if !self.awaits_background() {
             return;
         }
-        self.background = Background::Interrupted;
+        self.is_interrupted = true;
         self.ended = self.code.map(|_| now());
         if self.code == Some(0) {
             self.code = Some(u8::try_from(128 + signal).unwrap_or(u8::MAX));
         }
     }
 
-    fn signal_group(&self, signal: Signal) {
+    fn is_in_job(&self, process: &Process) -> bool {
+        self.job
+            .as_ref()
+            .is_some_and(|job| job.group() == process.group)
+    }
+
+    /// Signals the command and the descendants in its process group, but not the caller that may share that group.
+    fn signal_command(&self, signal: Signal) {
+        self.signal_own_group(signal);
+        if self.job.is_some() && self.code.is_none() {
+            descendants::signal_those(signal, |it| self.is_in_job(it));
+        }
+    }
+
+    /// Signals the process group that the command leads, if there is one.
+    fn signal_own_group(&self, signal: Signal) {
         // Once the command was waited for, the group may be another's.
         if self.code.is_none() {
             let _ = kill_process_group(self.command, signal);
@@ -300,13 +354,6 @@ impl Keeper {
 
     /// Waits for what has ended. Returns whether nothing is left.
     fn reap(&mut self) -> bool {
-        let has_ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        if let Some(terminal) = &mut self.terminal
-            && self.code.is_none()
-            && matches!(waitid(WaitId::Pid(self.command), has_ended), Ok(Some(_)))
-        {
-            terminal.take_back();
-        }
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 // A background process can reuse the command's process ID.
@@ -334,38 +381,42 @@ impl Keeper {
             .or_else(|| status.terminating_signal().map(|signal| 128 + signal));
         if let Some(code) = code {
             self.code = Some(u8::try_from(code).unwrap_or(u8::MAX));
-            self.ended = (self.background != Background::Awaited).then(now);
-            // Ctrl-C reaches a command that has the terminal without being forwarded.
+            self.ended = (!self.awaits_background()).then(now);
+            // A daemon needs a moment to close its descriptors.
+            self.name_at = Some(now() + self.grace.max(LOOK));
             if let Some(signal) = status.terminating_signal() {
                 self.interrupt_background(signal);
             }
-            return;
-        }
-        let by = status.stopping_signal().and_then(Signal::from_named_raw);
-        match by {
-            Some(Signal::TTIN | Signal::TTOU) => self.wants_terminal = true,
-            // Ctrl-Z: a command that is stopped would keep the lock from all others.
-            Some(Signal::TSTP) => self.go_on(),
-            // Whoever sends SIGSTOP wants that.
-            _ => {}
+        } else if status.stopping_signal() == Some(Signal::TSTP.as_raw()) {
+            self.refuse_suspension();
         }
     }
 
-    fn go_on(&mut self) {
-        self.say_once("the command holds a lock and cannot be suspended: press Ctrl-C to stop it");
-        self.signal_group(Signal::CONT);
+    /// Undoes Ctrl-Z: a suspended command would keep the lock from all others.
+    fn refuse_suspension(&mut self) {
+        self.say_once("the command holds a lock and cannot be suspended: press Ctrl-C to stop it, after 'fg' if necessary");
+        self.resume();
     }
 
-    /// Where the command was stopped because it reads from a terminal that it does not have.
-    fn lend_terminal(&mut self) {
-        let Some(terminal) = self.terminal.as_mut().filter(|_| self.wants_terminal) else {
+    /// Resumes a command that was stopped because it used the terminal from the background. `fg` does not, because the
+    /// shell sees the holder running.
+    fn resume_in_foreground(&mut self) {
+        let Some(job) = self.job.as_ref().filter(|_| self.wants_terminal) else {
             return;
         };
-        if terminal.is_lent() || terminal.lend(self.command) {
+        if job.is_in_foreground() {
             self.wants_terminal = false;
-            self.signal_group(Signal::CONT);
+            self.resume();
         } else {
             self.say_once("the command holds a lock and is waiting for the terminal: run 'fg'");
+        }
+    }
+
+    fn resume(&self) {
+        self.signal_own_group(Signal::CONT);
+        if let Some(job) = &self.job {
+            descendants::signal_those(Signal::CONT, |it| self.is_in_job(it));
+            job.resume_pipeline();
         }
     }
 

@@ -19,6 +19,8 @@ pub(super) enum Order {
     GoOn(Until),
     /// For the command.
     Signal(i32),
+    /// The terminal has sent this signal to the holder's process group.
+    Typed(i32),
     /// The command has to stop.
     Stop,
     /// How to close the holder's session if the holder dies.
@@ -33,13 +35,39 @@ pub(super) struct Session {
     pub(super) ticket: String,
 }
 
-/// From the guard: nothing of the command is left.
+/// From the guard: the command and its background work have ended.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Gone {
+pub(in super::super) struct Gone {
     /// The command's own, or 128 and the signal that has ended it.
-    pub(super) code: u8,
+    pub(in super::super) code: u8,
     /// It was told to stop, by an order or because its time was over.
-    pub(super) was_told: bool,
+    pub(in super::super) was_told: bool,
+    /// Processes that it left running were stopped, so its work is incomplete.
+    pub(in super::super) is_incomplete: bool,
+}
+
+impl Gone {
+    /// The report for a command that did not run to its own exit.
+    pub(super) fn failed(code: u8, was_told: bool) -> Self {
+        Self {
+            code,
+            was_told,
+            is_incomplete: true,
+        }
+    }
+}
+
+/// What happens to the processes that outlive the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in super::super) enum Background {
+    /// All are awaited except daemons, which are left running.
+    AwaitWork,
+    /// All are awaited.
+    AwaitAll,
+    /// They are stopped after the grace period, which leaves the work incomplete.
+    Stop,
+    /// They are stopped after the grace period, and are not part of the work.
+    Discard,
 }
 
 /// What to run.
@@ -51,8 +79,7 @@ pub(in super::super) struct Task {
     pub(in super::super) variables: Vec<(String, String)>,
     /// Between the signal to stop and the end.
     pub(in super::super) grace: Duration,
-    /// The processes that outlive the command are part of its work.
-    pub(in super::super) wait_for_background: bool,
+    pub(in super::super) background: Background,
 }
 
 /// How long the command may run, on the clock of leases.

@@ -10,13 +10,15 @@
 //! 3. The command itself, before its `exec` ([`start`]), asks the kernel to be killed with the guard.
 //!
 //! The first process watches the guard in its turn ([`Guard`]): if that is killed, it ends what is left; if it
-//! is stopped, it has it go on. A lock is given back only when nothing of the command is left.
+//! is stopped, it has it go on. A lock is given back only when nothing of the command is left, except the
+//! daemons of a command that ran undisturbed ([`marker`]).
 //!
 //! All times are on the clock of leases, which goes on while the machine sleeps.
 
 mod descendants;
 mod handle;
 mod keeper;
+mod marker;
 mod messages;
 mod orphan;
 mod start;
@@ -25,7 +27,7 @@ mod terminal;
 use std::ffi::{OsStr, OsString};
 
 pub(super) use self::handle::{Guard, reap_adopted};
-pub(super) use self::messages::Task;
+pub(super) use self::messages::{Background, Task};
 use crate::online::verb::*;
 
 /// The names that these processes have, instead of the binary's: whoever ends all that is called `quorate` is not to

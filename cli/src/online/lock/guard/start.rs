@@ -9,44 +9,33 @@ use std::time::Duration;
 use rustix::process::{Pid, getpid, getppid};
 
 use super::messages::{Until, now};
-use super::terminal::wait_for_terminal;
+use super::terminal::Job;
 use super::{START, this_binary};
 use crate::online::verb::*;
 
 const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
-const TERMINAL: &str = "terminal";
-/// The guard gives it at once, unless somebody else has taken it.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The command, to be started by the guard's first thread: when that thread ends, the kernel kills the command.
-///
-/// It begins when it has the terminal, if it is to get that: what is typed first is for it already.
-pub(super) fn command(words: &[OsString], until: Until, gets_terminal: bool) -> Command {
+pub(super) fn command(words: &[OsString], until: Until, job: Option<&Job>) -> Command {
     let mut command = this_binary(START);
     command.arg(getpid().as_raw_nonzero().to_string());
     command.arg(until.stop.as_millis().to_string());
-    command.arg(if gets_terminal { TERMINAL } else { "" });
-    command.args(words).process_group(0);
+    command.args(words).process_group(job.map_or(0, Job::group));
     command
 }
 
-/// `words` are the guard's process id, when it is too late to begin, whether to wait for the terminal, the program and
-/// its arguments.
+/// `words` are the guard's process id, when it is too late to begin, the program and its arguments.
 pub(super) fn run(words: Vec<OsString>) -> Result<Exit, Failure> {
     let mut words = words.into_iter();
     let guard = words.next().unwrap_or_default();
     let too_late = words.next().unwrap_or_default();
-    let gets_terminal = words.next().is_some_and(|word| word == TERMINAL);
     let program = words.next().unwrap_or_default();
     crate::platform::die_with_parent().or_fail(Exit::Command(125))?;
     // It may have ended before.
     let parent = getppid().map(Pid::as_raw_nonzero);
     if parent.is_none_or(|parent| guard != *parent.to_string()) {
         return Ok(Exit::Command(125));
-    }
-    if gets_terminal {
-        wait_for_terminal(PATIENCE);
     }
     let too_late = too_late
         .to_str()

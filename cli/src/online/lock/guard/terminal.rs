@@ -1,89 +1,59 @@
-//! The terminal, which a command in a process group of its own has to be given.
+//! The caller's terminal and job.
+//!
+//! On a terminal, the command joins the process group of `quorate`, as it would under `flock`. It then shares the terminal
+//! with the calling script, and Ctrl-C reaches both. Without a terminal, the command has a group of its own, so a
+//! supervisor's signal to the caller's group reaches it only once.
 
 use std::fs::File;
-use std::os::fd::AsFd;
-use std::time::{Duration, Instant};
 
-use rustix::fs::{FileType, fstat};
-use rustix::process::{Pid, getpgid, getpgrp, setpgid};
-use rustix::termios::{tcgetpgrp, tcsetpgrp};
+use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::termios::tcgetpgrp;
 
-/// A terminal, and the process group that had it first.
-pub(super) struct Terminal {
-    file: File,
-    home: Pid,
-    lent_to: Option<Pid>,
+use crate::online::ticket::SESSION_VARIABLE;
+use crate::platform::processes;
+
+/// Opens the controlling terminal of this process, if it has one.
+pub(super) fn controlling_terminal() -> Option<File> {
+    File::open("/dev/tty").ok()
 }
 
-impl Terminal {
-    /// That of this session, if it has one. `holder` is the process that was started by the shell.
+/// The holder's process group on a terminal.
+pub(super) struct Job {
+    terminal: File,
+    group: Pid,
+    /// A script is part of the job, which an interactive shell therefore sees suspended after Ctrl-Z.
+    has_script: bool,
+}
+
+impl Job {
+    /// Returns `None` without a terminal.
     pub(super) fn of(holder: Pid) -> Option<Self> {
-        let file = File::options().read(true).write(true).open("/dev/tty");
+        let terminal = controlling_terminal()?;
+        let all = processes();
+        let find = |id| all.iter().find(|it| it.id == id);
+        let holder = find(holder.as_raw_pid())?;
+        // The guard of an enclosing lock hides its caller.
+        let has_script = std::env::var_os(SESSION_VARIABLE).is_some()
+            || find(holder.parent).is_some_and(|parent| parent.group == holder.group);
         Some(Self {
-            file: file.ok()?,
-            home: getpgid(Some(holder)).ok()?,
-            lent_to: None,
+            terminal,
+            group: Pid::from_raw(holder.group)?,
+            has_script,
         })
     }
 
-    /// Whether the group that had it first has it now.
-    pub(super) fn is_home(&self) -> bool {
-        tcgetpgrp(&self.file).ok() == Some(self.home)
+    pub(super) fn group(&self) -> i32 {
+        self.group.as_raw_pid()
     }
 
-    /// Gives it to a process group, if the one that had it first has it now.
-    pub(super) fn lend(&mut self, to: Pid) -> bool {
-        if !self.is_home() || !self.pass(self.home, to) {
-            return false;
-        }
-        self.lent_to = Some(to);
-        true
+    pub(super) fn is_in_foreground(&self) -> bool {
+        tcgetpgrp(&self.terminal).ok() == Some(self.group)
     }
 
-    pub(super) fn is_lent(&self) -> bool {
-        self.lent_to.is_some() && tcgetpgrp(&self.file).ok() == self.lent_to
-    }
-
-    /// To be called while the group that it was lent to is still there: its leader may have ended, but was not
-    /// waited for.
-    pub(super) fn take_back(&mut self) {
-        if self.is_lent()
-            && let Some(from) = self.lent_to.take()
-        {
-            self.pass(from, self.home);
+    /// Resumes the rest of the holder's pipeline, for which its shell is still waiting. A script stays suspended until `fg`.
+    pub(super) fn resume_pipeline(&self) {
+        if !self.has_script {
+            let _ = kill_process_group(self.group, Signal::CONT);
         }
     }
-
-    /// Only a member of the group that has it can give it away without being stopped, so this process becomes one
-    /// for a moment.
-    fn pass(&self, from: Pid, to: Pid) -> bool {
-        let own = getpgrp();
-        if setpgid(None, Some(from)).is_err() {
-            return false;
-        }
-        let passed = tcsetpgrp(&self.file, to);
-        let _ = setpgid(None, Some(own));
-        passed.is_ok()
-    }
-}
-
-/// Returns once this process has the terminal, or `limit` is over.
-pub(super) fn wait_for_terminal(limit: Duration) {
-    let begun = Instant::now();
-    let Ok(file) = File::open("/dev/tty") else {
-        return;
-    };
-    while tcgetpgrp(&file).ok() != Some(getpgrp()) && begun.elapsed() < limit {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
-/// Whether it is one end of a pipeline: then others in the pipeline may want the terminal.
-pub(super) fn is_pipe(stream: impl AsFd) -> bool {
-    fstat(stream).is_ok_and(|stat| {
-        matches!(
-            FileType::from_raw_mode(stat.st_mode),
-            FileType::Fifo | FileType::Socket
-        )
-    })
 }
