@@ -275,7 +275,12 @@ fn the_best_healthy_candidate_leads() {
             ("other", ""),
         ],
     );
-    assert_has(history[1]["reason"].as_str().unwrap(), "no route");
+    // The output of a check may contain secrets.
+    let reason = history[1]["reason"].as_str().unwrap();
+    assert!(
+        reason.contains(" 1") && !reason.contains("no route"),
+        "{reason}"
+    );
     assert!(history[0]["token"].as_u64().unwrap() < history[1]["token"].as_u64().unwrap());
     assert_has(&scene.run(1, &["who", "/e"]).stderr, "clear-penalties");
     assert_eq!(scene.run(1, &["clear-penalties", "/e"]).code, Some(0));

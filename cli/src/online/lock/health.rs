@@ -21,7 +21,7 @@ use crate::online::verb::*;
 
 /// How often a running check is polled for its exit.
 const POLL: Duration = Duration::from_millis(10);
-/// How much of the end of a failed check's output is reported. The history keeps 200 characters of a reason.
+/// How much of the end of a failed check's output is printed.
 const OUTPUT_BYTES_MAX: usize = 150;
 /// How long a finished check's output may take to arrive.
 const OUTPUT_TIME: Duration = Duration::from_millis(200);
@@ -51,7 +51,7 @@ enum State {
     /// No check has finished yet.
     Unknown,
     Healthy,
-    /// With the last failure.
+    /// With the last failure. It is stored in a znode that anyone may read, so it must not contain the check's output.
     Unhealthy(String),
 }
 
@@ -172,11 +172,10 @@ impl Check {
                 Ok(Err(error)) => Err(format!("could not be run ({error})")),
                 Err(_) => Err(format!("timed out after {:?}", self.check_timeout)),
             };
-            let result =
-                result.map_err(|why| match String::from_utf8_lossy(&output.lock()).trim() {
-                    "" => why,
-                    output => format!("{why} ({})", escaped(output)),
-                });
+            let output = match String::from_utf8_lossy(&output.lock()).trim() {
+                "" => String::new(),
+                output => format!(" ({})", escaped(output)),
+            };
             passed_in = tenure.filter(|_| result.is_ok()).or(passed_in);
             let is_starting = tenure.is_some_and(|since| {
                 passed_in != tenure && began - since < self.check_start_period
@@ -196,7 +195,12 @@ impl Check {
             {
                 match (&before, &now) {
                     (_, State::Unhealthy(why)) if role == "candidate" => {
-                        say(&format!("{why}: not queueing for {path} until it passes"));
+                        say(&format!(
+                            "{why}{output}: not queueing for {path} until it passes"
+                        ));
+                    }
+                    (_, State::Unhealthy(why)) if !output.is_empty() => {
+                        say(&format!("{why}{output}"))
                     }
                     (State::Unhealthy(_), _) => {
                         say(&format!("the health check passes: queueing for {path}"));
