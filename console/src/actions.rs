@@ -162,22 +162,35 @@ async fn doomed(visit: &Visit) -> Result<i64, Failure> {
     Ok(i64::from(client.count_descendants(path).await?) + 1)
 }
 
+fn is_inside(top: &str, path: &str) -> bool {
+    path.strip_prefix(top)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Returns true if a lock in a subtree is held, or if the index cannot tell.
+fn may_have_held_locks(visit: &Visit, top: &str) -> Result<bool, Failure> {
+    let server = visit.server()?;
+    let locks = server.locks();
+    // A semaphore's holders are in a subdirectory.
+    let top = top
+        .strip_suffix("/leases")
+        .filter(|it| locks.contains(it))
+        .unwrap_or(top);
+    Ok(locks.is_suspended() || locks.paths().iter().any(|(path, _)| is_inside(top, path)))
+}
+
 /// Warns of the ephemeral znodes and the held locks in a subtree.
 fn owners(visit: &Visit, top: &str) -> Shown {
     let server = visit.server()?;
-    let is_inside = |path: &str| {
-        path.strip_prefix(top)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
     let ephemerals = server.replica.inspect(|state| {
         let all = state
             .sessions()
             .flat_map(|(id, _)| state.unsorted_ephemerals(id));
         (state.ephemeral_count() <= EPHEMERALS_INSPECTED_MAX)
-            .then(|| all.filter(|path| is_inside(path)).count())
+            .then(|| all.filter(|path| is_inside(top, path)).count())
     });
     let mut locks = server.locks().paths();
-    locks.retain(|(path, _)| is_inside(path) && !visit.is_closed(&server, path));
+    locks.retain(|(path, _)| is_inside(top, path) && !visit.is_closed(&server, path));
     Ok(html! {
         @match ephemerals {
             Some(0) => {}
@@ -291,6 +304,7 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
                 h1 { "Delete " (named) "?" }
                 p { @if znodes == 1 { "It has no children." } @else { "Including its descendants, this deletes " b { (count(znodes)) " znodes" } "." } " This cannot be undone." }
                 (owners(visit, path)?)
+                @if may_have_held_locks(visit, path)? { (check(visit, "break_locks", "Also delete locks that are held")) }
                 input type="hidden" name="znodes" value=(znodes);
             }
         }
@@ -426,6 +440,10 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
             let before = doomed(visit).await?;
             if before > visit.text("znodes").parse().unwrap_or(0) {
                 bail!(Conflict: "Znodes were added after they were counted, so nothing was deleted");
+            }
+            if visit.value("break_locks").is_none() && may_have_held_locks(visit, path)? {
+                bail!(Conflict: "A lock or election may be held here, so nothing was deleted. Stop its clients, or choose to \
+                    delete held locks");
             }
             if let Err(error) = visit.client().await?.delete_recursive(path).await {
                 let mut failure = Failure::from(error);

@@ -220,3 +220,23 @@ fn a_nested_call_fails_only_if_its_caller_blocks_it() {
     drop(holder.stdin.take());
     assert_eq!([&mut holder, &mut late].map(exit_code), [Some(0); 2]);
 }
+
+#[test]
+fn a_recursive_delete_spares_held_locks_unless_told_to_break_them() {
+    let host = Host::start();
+    run(&mut host.command("lock /idle/lock -- true"), 0);
+    run(&mut host.command("rm -r --yes /idle"), 0);
+    run(&mut host.command("create /other"), 0);
+    let (mut holder, _) = host.start_script("lock /app/lock", "echo held; cat");
+    for words in ["rm -r --yes /other /app", "rm -r -y -f /app/lock"] {
+        assert_names(
+            &run(&mut host.command(words), 7),
+            &["/app/lock", "--break-locks"],
+        );
+    }
+    run(host.command("shell --yes -c").arg("deleteall /app"), 7);
+    run(&mut host.command("stat /other"), 0);
+    run(&mut host.command("lock /app/lock --wait 0 -- true"), 124);
+    run(&mut host.command("rm -r --yes --break-locks /app"), 0);
+    assert_eq!(exit_code(&mut holder), Some(123));
+}

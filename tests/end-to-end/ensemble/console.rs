@@ -221,6 +221,13 @@ fn the_console_shows_the_whole_ensemble_and_changes_it_only_for_who_may() {
         );
     }
     browser.sees("tree?path=/lock", "ip:10.0.0.0/8");
+    for (form, status) in [("znodes=9", 409), ("znodes=9&break_locks", 303)] {
+        assert_eq!(
+            browser.act("delete&path=/lock", form).status,
+            status,
+            "{form}"
+        );
+    }
     let exported = browser.get("export?path=/closed");
     assert_has(&exported.body, r#""text":"new""#);
     assert_has(&exported.head, "tree-closed.jsonl");

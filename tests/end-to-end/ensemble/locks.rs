@@ -607,7 +607,7 @@ fn a_foreign_leader_is_listed_with_its_standbys_and_never_overwritten() {
     }
     scene.until_queue("/app/controller", &expected);
 
-    let partial = scene.run(1, &["rm", "-r", "--yes", "/app"]);
+    let partial = scene.run(1, &["rm", "-r", "--yes", "--break-locks", "/app"]);
     assert_eq!(partial.code, Some(9), "{partial:?}");
     // Once in the warning, and once among the deleted znodes.
     assert_eq!(

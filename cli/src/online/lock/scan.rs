@@ -19,6 +19,14 @@ pub(in crate::online) struct Scan {
     pub(in crate::online) is_partial: bool,
 }
 
+/// Returns true if the subtree at `top` has a contender for a lock or an election.
+pub(in crate::online) async fn has_contender(client: &Client, top: &str) -> Result<bool, Error> {
+    match scan(client, top, usize::MAX, |_| {}).await {
+        Err(error) if error.is(Reason::NoNode) => Ok(false),
+        found => Ok(!found?.locks.is_empty()),
+    }
+}
+
 /// Walks at most `znodes_max` znodes from `top`, and passes each path to `seen`.
 pub(in crate::online) async fn scan(
     client: &Client,
@@ -26,7 +34,10 @@ pub(in crate::online) async fn scan(
     znodes_max: usize,
     mut seen: impl FnMut(&Arc<str>),
 ) -> Result<Scan, Error> {
-    let (mut walk, mut scan) = (Walk::new(client, top).without_system(), Scan::default());
+    let (mut walk, mut scan) = (
+        Walk::new(client, top).without_system().unthrottled(),
+        Scan::default(),
+    );
     // The directories by which semaphores are recognized, and the ephemeral znodes that may be contenders.
     let (mut directories, mut candidates) = (BTreeSet::new(), Vec::new());
     let mut count = 0;
@@ -44,6 +55,11 @@ pub(in crate::online) async fn scan(
         } else if znode.name() == "leases" || znode.path.ends_with(KAZOO_GATE_SUFFIX) {
             directories.insert(znode.path);
         }
+    }
+    // The second directory of a kazoo semaphore is its sibling.
+    let gate = format!("{top}{KAZOO_GATE_SUFFIX}");
+    if !candidates.is_empty() && matches!(client.exists(&gate).await, Ok(Some(_))) {
+        directories.insert(gate.into());
     }
     let locks = candidates
         .iter()

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::online::lock::scan::scan;
+use crate::online::lock::scan::{Scan, scan};
 use crate::online::verb::*;
 use crate::shared::progress;
 
 /// What servers need for themselves.
 const SYSTEM: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
 
-/// Znodes of each subtree that are inspected before a recursive delete.
+/// Znodes of each subtree that are remembered, to report what a failed delete has deleted.
 const INSPECTED_MAX: usize = 20_000;
 /// Paths in a warning or an error.
 const NAMED_MAX: usize = 5;
@@ -20,7 +20,8 @@ const NAMED_MAX: usize = 5;
 #[command(
     alias = "delete",
     after_help = "In scripts, pass --yes to skip the confirmation of --recursive. / and /zookeeper are never \
-        deleted. A recursive delete first warns of ephemeral znodes and held locks among the first 20,000 znodes.\n\n\
+        deleted. A recursive delete first warns of ephemeral znodes. If it finds a held lock or an election with a leader, it \
+        deletes nothing and exits with 7, unless --break-locks is given.\n\n\
         Examples:\n  \
         quorate rm /app/old\n  \
         quorate rm --recursive --yes --if-exists /tmp/run-17\n  \
@@ -39,6 +40,9 @@ pub(crate) struct Rm {
     /// Succeed if the znode does not exist
     #[arg(long, short = 'f')]
     if_exists: bool,
+    /// Also delete locks and elections that are held; a new holder can then overlap with the current one
+    #[arg(long, requires = "recursive")]
+    break_locks: bool,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Rm) -> Result<(), Failure> {
@@ -56,9 +60,14 @@ pub(crate) async fn run(cli: &Cli, given: &Rm) -> Result<(), Failure> {
         let trees = count(client, paths, *if_exists).await?;
         let mut before = BTreeSet::new();
         for (path, _) in &trees {
-            warn_of_owners(client, path, &mut before).await;
+            let found = inspect(client, path, given.break_locks, &mut before).await?;
+            warn_of_owners(path, &found);
         }
         ask(cli, &trees)?;
+        // A lock may have been acquired during the prompt.
+        for (path, _) in trees.iter().filter(|_| !cli.yes && !given.break_locks) {
+            inspect(client, path, false, &mut before).await?;
+        }
         delete_trees(cli, client, &trees, &before).await
     } else {
         let deletes: Vec<_> = paths
@@ -132,16 +141,41 @@ async fn count<'a>(
     Ok(trees)
 }
 
-/// Warns if clients own znodes in a subtree, and adds the paths that it has inspected to `seen`.
-async fn warn_of_owners(client: &Client, path: &str, seen: &mut BTreeSet<Arc<str>>) {
-    // The delete reports what is wrong.
-    let Ok(found) = scan(client, path, INSPECTED_MAX, |path| {
-        seen.extend([Arc::clone(path)]);
-    })
-    .await
-    else {
-        return;
+/// Looks for the znodes that clients own in a subtree, and adds its first paths to `seen`. Unless it may `break_locks`, it
+/// reads the whole subtree, and fails if a lock is held or if that cannot be checked.
+async fn inspect(
+    client: &Client,
+    path: &str,
+    break_locks: bool,
+    seen: &mut BTreeSet<Arc<str>>,
+) -> Result<Scan, Failure> {
+    let znodes_max = if break_locks {
+        INSPECTED_MAX
+    } else {
+        usize::MAX
     };
+    let mut places = 0..INSPECTED_MAX;
+    let found = scan(client, path, znodes_max, |path| {
+        seen.extend(places.next().map(|_| Arc::clone(path)));
+    });
+    match found.await {
+        Ok(found) if break_locks || found.locks.is_empty() => Ok(found),
+        Ok(found) => Err(
+            failure!(Conflict: "nothing was deleted, because these locks or elections are held, and a new holder \
+            could overlap with the current one: {}; stop their clients first, or pass --break-locks",
+            escaped(&some_of(found.locks.iter().map(String::as_str)))),
+        ),
+        // The delete reports what is wrong.
+        Err(error) if break_locks || error.is(Reason::NoNode) => Ok(Scan::default()),
+        Err(error) => {
+            let mut failure = Failure::from(error);
+            failure.message += "; nothing was deleted, because the check for held locks failed: retry, or pass --break-locks";
+            Err(failure)
+        }
+    }
+}
+
+fn warn_of_owners(path: &str, found: &Scan) {
     let at_least = if found.is_partial { "at least " } else { "" };
     if found.ephemerals > 0 {
         say(&format!(

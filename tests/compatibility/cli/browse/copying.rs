@@ -230,6 +230,28 @@ fn a_mirror_deletes_neither_what_it_was_not_told_to_nor_all_for_a_source_that_ha
 }
 
 #[test]
+fn a_mirror_does_not_delete_held_locks() {
+    let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
+    let client = plant(&server, "/app/a, /mirror/extra, /mirror/l");
+    let held = ["/mirror/l/a__lock__0000000000", "/mirror/leader"];
+    for path in held {
+        client.wait(|c| c.create(path, "").ephemeral()).unwrap();
+    }
+    let mut mirror = Running::start(&server, "cp /app /mirror --follow --overwrite");
+    mirror.line();
+    client
+        .wait(|c| c.create("/app/leader", "").ephemeral())
+        .unwrap();
+    client.delete("/app/leader").unwrap();
+    client.create("/app/z", "").unwrap();
+    until(|| client.exists("/mirror/z").unwrap().ok_or("not yet"));
+    assert!(client.exists("/mirror/extra").unwrap().is_none());
+    for path in held {
+        assert!(client.exists(path).unwrap().is_some(), "{path}");
+    }
+}
+
+#[test]
 fn what_overwrites_a_tree_inherits_nothing_from_it() {
     let server = Server::start(Product::Quorate, &Settings::default()).unwrap();
     let client = plant(&server, "/old, /new/secret=x");

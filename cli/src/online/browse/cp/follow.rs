@@ -9,12 +9,14 @@ use std::time::Duration;
 use quorate_client::operation::Sent;
 use quorate_client::watch::{Event, Item};
 use quorate_client::{AclEntry, EventType};
+use quorate_server::locks::lock_of;
 use quorate_state::ZnodeKind;
 
 use super::super::servers::Sessions;
 use super::super::walk::{Walk, below, is_system, relative};
 use super::{Cp, acl, copy};
 use crate::online::counters::{Budget, Counters, counter_of, is_numbered, parent_of};
+use crate::online::lock::scan::has_contender;
 use crate::online::verb::*;
 use crate::online::writes::{UNDER_WAY, Writes};
 
@@ -159,6 +161,8 @@ impl Mirror<'_> {
                 match look.await {
                     Ok(Some(stat)) if stat.ephemeral_owner == 0 => {}
                     Ok(_) if &*path == "/" => {}
+                    // Deleting a held lock would admit a second holder.
+                    Ok(_) if has_contender(target, &path).await? => {}
                     Ok(_) => target.delete_recursive(&path).await?,
                     Err(error) if error.is(Reason::NoAuth) => {}
                     Err(error) => return Err(error),
@@ -207,6 +211,9 @@ impl Mirror<'_> {
             );
             let Some((data, acl)) = read else {
                 writes.settle().await?;
+                if lock_of(&path, |_| true).is_some() && has_contender(target, &path).await? {
+                    continue;
+                }
                 deletes.extend((path != "/").then(|| target.delete(&path).idempotent().send()));
                 continue;
             };

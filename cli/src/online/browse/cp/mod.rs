@@ -32,7 +32,7 @@ use crate::shared::progress;
     during the copy may be copied in its old or new state. Znodes created during the copy are not copied.\n\n\
     If TO exists, the command fails with exit code 7 unless you pass --overwrite or --missing.\n\n\
     With --follow, TO becomes a mirror of FROM: znodes that FROM lacks are deleted from TO, including those already \
-    there when you start with --overwrite. The mirror is asynchronous, does not apply transactions atomically, and \
+    there when you start with --overwrite, except held locks. The mirror is asynchronous, does not apply transactions atomically, and \
     picks up an ACL change with the next change to that znode. It resumes after connection loss. Ctrl-C stops it with \
     exit code 0.")]
 pub(crate) struct Cp {
