@@ -179,6 +179,8 @@ pub use transaction::{Committed, Done, Transaction};
 /// Items for the sibling crates. They have no stable API.
 #[doc(hidden)]
 pub mod internal {
+    pub use quorate_protocol::internal::shell_word;
+
     pub use crate::session::keeper::{Dependent, poll_siblings};
     pub use crate::session::lock_use::LockUse;
 }

@@ -59,15 +59,6 @@ fn escape(text: &str, acts: impl Fn(char) -> bool) -> String {
     escaped
 }
 
-/// Quotes `text` for a POSIX shell, if it needs that.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/:._-".contains(it);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,6 +21,8 @@ pub mod extension;
 pub mod frame;
 pub mod handshake;
 pub mod header;
+#[doc(hidden)]
+pub mod internal;
 pub mod jute;
 pub mod multi;
 pub mod op;

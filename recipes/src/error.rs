@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_client::internal::shell_word;
 use quorate_client::{Outcome, Reason, SessionId};
 
 use crate::lock::held_here;
@@ -218,7 +219,10 @@ pub enum Error {
 fn advice(path: &str, wanted: &str) -> String {
     match wanted {
         RECORD_OR_EMPTY => {
-            format!(": if no program needs that data, clear it with `quorate set {path} ''`")
+            let path = shell_word(path);
+            format!(
+                ": if no program needs that data, clear it with `quorate set {path} ''`, using the same connect string"
+            )
         }
         _ => String::new(),
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
+use quorate_protocol::internal::shell_word;
 
 use crate::input::InputError;
 
@@ -38,7 +39,7 @@ pub enum LoadError {
         "{} is damaged at byte {offset}, and complete transactions follow at byte {next}: copy ZooKeeper's data \
          from another server of the ensemble, or from a backup; or discard the later transactions: truncate \
          --size={offset} {}",
-        file.display(), file.display()
+        file.display(), shell_word(file.display())
     )]
     DamagedWithin {
         /// The log.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::value_parser;
+use quorate_protocol::internal::shell_word;
 use quorate_server::clock::{Clock as _, SystemClock};
 use quorate_server::storage::file::sync_name;
 use rcgen::{
@@ -237,6 +238,11 @@ fn explain(
     if servers.len() > 1 {
         say!(out: "sslQuorum=true\nssl.quorum.keyStore.location={own}\nssl.quorum.trustStore.location={ca}");
     }
+    let flags = shell_word(format_args!(
+        "-Dzookeeper.client.secure=true -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
+         -Dzookeeper.ssl.keyStore.location={client} -Dzookeeper.ssl.trustStore.location={ca}"
+    ));
+    let server = shell_word(format_args!("{host}:2281"));
     writeln!(
         out,
         "\nA client in Python (kazoo):\n\n\
@@ -245,9 +251,6 @@ fn explain(
          let tls = TlsOptions::from_files(\"{ca}\").client_files(\"{client}\", \"{client}\").build()?;\n\
          Client::builder(\"{host}:2281\").tls(tls).connect().await?\n\n\
          zkCli.sh, and programs in Java with the same properties:\n\n\
-         CLIENT_JVMFLAGS=\"-Dzookeeper.client.secure=true \
-         -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty \
-         -Dzookeeper.ssl.keyStore.location={client} -Dzookeeper.ssl.trustStore.location={ca}\" \
-         zkCli.sh -server {host}:2281"
+         CLIENT_JVMFLAGS={flags} zkCli.sh -server {server}"
     )
 }

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use quorate_protocol::internal::shell_word;
 use quorate_server::internal::{
     create_directories, ensure_file, is_stored_file, move_zookeeper_files,
 };
@@ -104,7 +105,8 @@ pub(crate) fn run(given: &SetAside) -> Result<(), Failure> {
     let earlier = earlier.strip_prefix(UNFINISHED);
     let log = directories[directories.len() - 1].display().to_string();
     if earlier.is_some() && !earlier_log.is_empty() && earlier_log != log {
-        bail!(DataDirectory: "an earlier run did not finish, and had another log directory: run it again with --log-dir {earlier_log}");
+        bail!(DataDirectory: "an earlier run did not finish, and had another log directory: run it again with --log-dir {}",
+            shell_word(earlier_log));
     }
     if earlier.is_none() {
         check_pair(
@@ -149,8 +151,8 @@ fn check_pair(
         |name: &str| is_stored_file(name) && !name.contains(".log") && !name.contains("reserve");
     let has_data = entries(data)?.iter().any(|(_, name)| is_of_data(name));
     if !is_log_named && !has_data && DataDir::has_log(data) {
-        bail!(DataDirectory: "{0} has only a log, so nothing was moved: name the data directory, with --log-dir {0}; if it is \
-            the data directory too, pass it as both", data.display());
+        bail!(DataDirectory: "{} has only a log, so nothing was moved: name the data directory, with --log-dir {}; if it is \
+            the data directory too, pass it as both", data.display(), shell_word(data.display()));
     }
     Ok(())
 }

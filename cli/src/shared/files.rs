@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
+use quorate_protocol::internal::shell_word;
 use quorate_server::clock::{Clock, SystemClock};
 use quorate_server::config::{Config, FullConfig};
 use quorate_server::founding::Terms;
@@ -262,7 +263,10 @@ fn as_owner(path: &Path) -> Option<String> {
         name => name,
     };
     (owner != geteuid().as_raw()).then(|| {
-        format!("it is owned by user {name}: run this command as that user (sudo -u '{name}' quorate ...)")
+        format!(
+            "it is owned by user {name}: run this command as that user (sudo -u {} quorate ...)",
+            shell_word(&name)
+        )
     })
 }
 

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 
 use quorate_protocol::Zxid;
+use quorate_protocol::internal::shell_word;
 use quorate_server::founding::{End, Holdings};
 use quorate_server::storage::Identity;
 
@@ -90,7 +91,8 @@ pub(crate) fn print_next(
     if rustix::process::geteuid().is_root() {
         for directory in std::collections::BTreeSet::from([&places.data, &places.log]) {
             if let Ok(lock) = directory.join("lock").metadata() {
-                say!(out: "next: unless the server runs as {}, run `chown -R USER {}`", name_of(lock.uid()), directory.display());
+                say!(out: "next: unless the server runs as {}, run `chown -R USER {}`", name_of(lock.uid()),
+                    shell_word(directory.display()));
             }
         }
     }

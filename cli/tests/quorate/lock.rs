@@ -7,6 +7,7 @@ use rustix::process::Signal;
 
 use crate::cron::{Host, run};
 use crate::dev::has_ended;
+use crate::environment::isolated;
 use crate::lone::signal;
 use crate::run::{assert_names, said, until};
 
@@ -239,4 +240,21 @@ fn a_recursive_delete_spares_held_locks_unless_told_to_break_them() {
     run(&mut host.command("lock /app/lock --wait 0 -- true"), 124);
     run(&mut host.command("rm -r --yes --break-locks /app"), 0);
     assert_eq!(exit_code(&mut holder), Some(123));
+}
+
+#[test]
+fn the_advice_to_clear_a_znode_can_be_pasted() {
+    let host = Host::start();
+    let path = "/a #b's $(c)";
+    for znode in ["/a", path] {
+        run(host.command("create").args([znode, "data"]), 0);
+    }
+    let message = run(host.command("lock").args([path, "--", "true"]), 125);
+    let advice = message.split('`').nth(1).expect("a command");
+    let script = advice.replacen("quorate", "\"$0\"", 1);
+    let mut shell = isolated("sh");
+    shell.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]);
+    run(shell.env("QUORATE_SERVER", host.server.address()), 0);
+    assert_eq!(run(&mut host.command("get /a"), 0), "data");
+    run(host.command("lock").args([path, "--", "true"]), 0);
 }

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use quorate_client::{EventType, Zxid};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
+use quorate_protocol::internal::shell_word;
 use quorate_server::locks::describe_client;
 use quorate_server::services::Services;
 use quorate_state::Query;
@@ -13,7 +14,6 @@ use quorate_state::Query;
 use crate::failure::Failure;
 use crate::page::Shown;
 use crate::page::{maybe, moment, said, table, znode_link};
-use crate::text::shell_word;
 use crate::visit::Visit;
 
 /// The child that the command line creates and deletes to advance a sequence counter. Lists of changes leave it out.

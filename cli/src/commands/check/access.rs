@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use quorate_protocol::internal::shell_word;
 use quorate_server::config::FullConfig;
 use quorate_server::internal::{AccessError, check_access, required_tls_files};
 use rustix::process::geteuid;
@@ -119,7 +120,7 @@ pub(crate) fn user_name() -> String {
 
 /// Adds the user and a remedy to an error.
 pub(crate) fn explain(error: &AccessError) -> String {
-    let (user, path) = (user_name(), error.path.display());
+    let (user, path) = (user_name(), shell_word(error.path.display()));
     let remedy = match error.path.metadata() {
         _ if error.source.kind() != std::io::ErrorKind::PermissionDenied => {
             "correct the path, or mount a writable volume there".to_owned()
@@ -129,8 +130,9 @@ pub(crate) fn explain(error: &AccessError) -> String {
         }
         Ok(found) if found.uid() == geteuid().as_raw() => format!("run `chmod u+rwX {path}`"),
         Ok(found) => format!(
-            "it belongs to user {}, so run `chown {user} {path}`, and likewise for the server's other files",
-            name_of(found.uid())
+            "it belongs to user {}, so run `chown {} {path}`, and likewise for the server's other files",
+            name_of(found.uid()),
+            shell_word(&user)
         ),
     };
     format!(

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::{AclEntry, Perms};
+use quorate_protocol::internal::shell_word;
 
 use crate::online::verb::*;
 use crate::shared::lines::parse_acl;
@@ -58,8 +59,9 @@ fn parse(text: &str) -> Result<AclEntry, String> {
         ("digest", id) if !has_digest(id) => {
             let user = id.split(':').next().unwrap_or_default().escape_debug();
             Err(format!(
-                "digest:{user}:..: an ACL entry takes the password's hash, not the password: generate it with 'quorate \
-                 acl digest {user}:PASSWORD'"
+                "digest:{user}:..: an ACL entry takes the password's hash, not the password: generate it with `quorate \
+                 acl digest {}:PASSWORD`",
+                shell_word(&user)
             ))
         }
         _ => Ok(entry),
