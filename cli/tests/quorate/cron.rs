@@ -1,5 +1,6 @@
 //! `quorate lock` as cron runs it.
 
+use std::borrow::BorrowMut;
 use std::process::{Child, Command};
 use std::time::{Duration, SystemTime};
 
@@ -51,11 +52,12 @@ pub(crate) fn run(command: &mut Command, code: i32) -> String {
 }
 
 /// Waits for the exit without closing standard input.
-pub(crate) fn exit_code(mut child: Child) -> Option<i32> {
+pub(crate) fn exit_code(mut child: impl BorrowMut<Child>) -> Option<i32> {
+    let child: &mut Child = child.borrow_mut();
     until("quorate exits", || {
         child.try_wait().is_ok_and(|it| it.is_some())
     });
-    child.wait().expect("it has exited").code()
+    child.try_wait().expect("it has exited")?.code()
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::process::{Child, Stdio};
 
 use rustix::process::Signal;
 
-use crate::cron::{Host, run};
+use crate::cron::{Host, exit_code, run};
 use crate::dev::has_ended;
 use crate::environment::isolated;
 use crate::lone::signal;
@@ -41,14 +41,6 @@ impl Host {
         BufReader::new(output).read_line(&mut line).expect("a line");
         (child, line.trim_end().to_owned())
     }
-}
-
-/// Waits for the exit without closing standard input.
-fn exit_code(child: &mut Child) -> Option<i32> {
-    until("quorate exits", || {
-        child.try_wait().is_ok_and(|it| it.is_some())
-    });
-    child.try_wait().expect("it has exited")?.code()
 }
 
 fn first_message(child: &mut Child) -> String {
