@@ -57,6 +57,7 @@ const PROTECTIVE: &[&str] = &[
     "db.autocreate",
     "quorate.archiveDir",
     "quorate.backupDir",
+    "quorate.zookeeperLogDir",
 ];
 
 pub(super) fn protective_keys() -> impl Iterator<Item = &'static str> {
