@@ -87,7 +87,7 @@ service:
 tls:
   # Serve clients over TLS on port 2281.
   clients: false
-  # Keep the plaintext port 2181 open when tls.clients is true.
+  # Keep port 2181 open when tls.clients is true. It then accepts both plaintext and TLS.
   keepPlainPort: true
   # Whether clients need a certificate: none, want or need.
   clientAuth: none

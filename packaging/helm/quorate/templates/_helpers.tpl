@@ -156,6 +156,10 @@ Takes a list of the target, a prefix for the keys, and the source.
 {{- end -}}
 {{- if .Values.tls.clients -}}
 {{- $_ := set $config "secureClientPort" "2281" -}}
+{{- if .Values.tls.keepPlainPort -}}
+{{- /* Curator replaces its connect string with the ports in /zookeeper/config, and then speaks TLS to port 2181. */ -}}
+{{- $_ := set $config "client.portUnification" "true" -}}
+{{- end -}}
 {{- $_ := set $config "ssl.keyStore.location" "/tls/tls.crt" -}}
 {{- $_ := set $config "ssl.trustStore.location" "/tls/ca.crt" -}}
 {{- $_ := set $config "ssl.clientAuth" .Values.tls.clientAuth -}}
