@@ -243,6 +243,8 @@ impl Service for Consensus {
             let ballot = translate::ballot(&ours);
             return Ok(Err(SnapshotTaken { ballot }));
         }
+        // This ends an earlier leader's transfer, which holds the permit.
+        self.newest_term.on_leader(leader.term);
         let permit = Arc::clone(&self.snapshot_room)
             .acquire_owned()
             .await
@@ -253,7 +255,9 @@ impl Service for Consensus {
             log: Arc::clone(&self.log),
             replica: Arc::clone(&self.replica),
             offers: Arc::clone(&self.offers),
+            compaction: Arc::clone(&self.membership.compaction),
             leader: vote,
+            newest_term: self.newest_term.clone(),
             last,
             receiver,
             permit,

@@ -270,8 +270,9 @@ impl Consensus {
         tasks.spawn(quorum_loss.run());
         tasks.spawn(reads.clone().run());
         let service = readiness.service.subscribe();
+        let holds = Arc::clone(&network.holds);
         let compaction_failed =
-            Compaction::start(&raft, service, shared.progress, &resources, &tasks);
+            Compaction::start(&raft, service, shared.progress, holds, &resources, &tasks);
         tasks.spawn(Arc::clone(&readiness).confirm_quorum());
         tasks.spawn(Arc::clone(&health).run());
         tasks.spawn(manager().watch_delivery(heartbeat, silenced));

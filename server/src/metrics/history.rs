@@ -6,7 +6,9 @@ use crate::storage::retention::Remainder;
 pub(crate) struct HistoryStatus {
     /// Set when the server's own history was last shortened for lack of space.
     pub(crate) shortened: Option<Remainder>,
-    /// Set when the archive was.
+    /// That has left fewer snapshots than `autopurge.snapRetainCount`, and they have not all fitted since.
+    pub(crate) lacks_snapshots: bool,
+    /// Set when the archive was shortened.
     pub(crate) archive_shortened: Option<Remainder>,
     /// The archiver's last round failed, or its current round hangs.
     pub(crate) archive_fails: bool,

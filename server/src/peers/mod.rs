@@ -163,6 +163,9 @@ pub trait Incoming: Send + 'static {
     where
         Self: Sized;
 
+    /// Resolves when a later leader has contacted this server, which then has no use for the rest of the file. Cancel safe.
+    fn replaced(&mut self) -> impl Future<Output = ()> + Send;
+
     /// Checks and installs the complete file.
     fn finish(self) -> impl Future<Output = Result<SnapshotTaken, ServiceError>> + Send;
 }

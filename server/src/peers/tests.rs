@@ -108,6 +108,10 @@ impl Incoming for TestSnapshot {
         Ok(self)
     }
 
+    async fn replaced(&mut self) {
+        std::future::pending().await
+    }
+
     async fn finish(self) -> Result<SnapshotTaken, ServiceError> {
         Ok(SnapshotTaken { ballot: BALLOT })
     }

@@ -3,7 +3,8 @@
 //! The log is cut once a routine snapshot has been read back, and only up to the oldest snapshot that is kept: if the
 //! newest one turns out to be damaged, an older one and the log still give the same state. With
 //! only one snapshot nothing is cut, so that a server that is one entry behind gets that entry and
-//! not a whole snapshot, which would cost its clients their connections.
+//! not a whole snapshot, which would cost its clients their connections. The log after a snapshot in transit [stays](LogHolds) too.
+//! A nearly full disk [overrides](disk_pressure) all of that.
 //!
 //! An extra snapshot deletes nothing, and is deleted itself with the next one of this run. It follows large deletes, which must not shorten
 //! the history from which they can be undone.
@@ -11,7 +12,7 @@
 mod progress;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use openraft::errors::Fatal;
@@ -28,6 +29,7 @@ use super::applier::Applier;
 use super::background::Tasks;
 use super::disk_pressure;
 use super::handle::Raft;
+use super::log_holds::LogHolds;
 use super::snapshot_io::{self, WriteError};
 use super::start::Resources;
 use super::timings::NO_SPACE_PAUSE;
@@ -66,6 +68,9 @@ pub struct Compaction {
     service: watch::Receiver<Option<OutOfService>>,
     pub(super) progress: Arc<Progress>,
     pub(super) snapshots: SnapshotStore,
+    pub(super) holds: Arc<LogHolds>,
+    /// The last entry that the library was told to purge. It postpones that while a follower reads earlier ones.
+    pub(super) purge_requested: AtomicU64,
     rules: CompactionRules,
     pub(super) metrics: Arc<Metrics>,
     /// Differs between servers, and between their runs.
@@ -98,6 +103,7 @@ impl Compaction {
         raft: &Raft,
         service: watch::Receiver<Option<OutOfService>>,
         progress: Arc<Progress>,
+        holds: Arc<LogHolds>,
         parts: &Resources<'_>,
         tasks: &Tasks,
     ) -> watch::Receiver<Option<String>> {
@@ -110,6 +116,8 @@ impl Compaction {
             service,
             progress,
             snapshots: parts.snapshots.clone(),
+            holds,
+            purge_requested: AtomicU64::new(0),
             rules: parts.compaction,
             seed: parts.run.first_connection() ^ parts.server,
             failed,
@@ -131,11 +139,6 @@ impl Compaction {
             ended.cancel();
         };
         tokio::join!(take_snapshots, ended.run_until_cancelled(relieve));
-    }
-
-    /// The number of snapshots that must stay, if `quorate.historyHours` may keep more.
-    fn kept_without_history(&self) -> Option<usize> {
-        self.rules.kept.filter(|_| self.snapshots.has_retention())
     }
 
     /// Sets the thresholds for the next routine snapshot, and returns the time at which it is due.
@@ -191,13 +194,14 @@ impl Compaction {
             };
             match result {
                 Ok(()) => {}
-                Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
-                    tracing::error!(%error, "cannot compact the log, which keeps growing");
-                    if let Some(kept) = self.kept_without_history() {
-                        let missing = disk_pressure::headroom(&self.log, &self.replica);
-                        self.shrink(kept, missing).await;
-                    }
-                    if !self.release_reserve().await {
+                Err(CompactError::Write(WriteError::Later(error))) => {
+                    tracing::error!(%error, "cannot write a snapshot now, so the log keeps growing");
+                    let missing = disk_pressure::headroom(&self.log, &self.replica);
+                    let has_shrunk = match self.rules.kept.filter(|_| error.is_no_space()) {
+                        Some(kept) => self.shrink(kept, missing, true).await,
+                        None => false,
+                    };
+                    if !has_shrunk && !self.release_reserve().await {
                         tokio::select! {
                             () = tokio::time::sleep(NO_SPACE_PAUSE) => {}
                             () = stop.cancelled() => return,
@@ -239,7 +243,7 @@ impl Compaction {
             // Otherwise it has the name of an earlier snapshot, which may be a routine one.
             Ok(Some(covered)) if Some(covered.index) > newest => *extra = Some(covered.index),
             Ok(_) => {}
-            Err(CompactError::Write(error @ WriteError::NoSpace(_))) => {
+            Err(CompactError::Write(error @ WriteError::Later(_))) => {
                 tracing::warn!(%error, "a restart needs the memory of the deleted data until the next snapshot");
             }
             Err(error) => return Err(error),
@@ -302,7 +306,13 @@ impl Compaction {
             return Ok(());
         };
         let store = self.snapshots.clone();
-        let purged = tasks::blocking(move || store.purge(kept.max(store.retained()?)));
+        let metrics = Arc::clone(&self.metrics);
+        let purged = tasks::blocking(move || {
+            if store.list()?.len() > kept {
+                metrics.history.lock().lacks_snapshots = false;
+            }
+            store.purge(kept.max(store.retained()?))
+        });
         let purged = purged.await;
         let oldest = match purged.map_err(|_| CompactError::Stopping)? {
             // The next one makes up for it.
@@ -312,8 +322,14 @@ impl Compaction {
         if let Some(oldest) = oldest
             && oldest.index < covered.index
         {
-            self.raft.trigger().purge_log(oldest.index).await?;
+            self.purge_log(oldest.index.min(self.holds.limit())).await?;
         }
+        Ok(())
+    }
+
+    pub(super) async fn purge_log(&self, index: u64) -> Result<(), Fatal<TypeConfig>> {
+        self.raft.trigger().purge_log(index).await?;
+        self.purge_requested.fetch_max(index, Relaxed);
         Ok(())
     }
 }

@@ -1,10 +1,14 @@
 //! Keeps the log and the history within the disk.
 //!
 //! The log reports each segment that it allocates or removes. On a small disk, snapshots then become due sooner, so that the
-//! configured number of them fits with its log. If less than the headroom is free, the oldest of the history that
-//! `quorate.historyHours` keeps makes up the difference, so writes do not fail and the newest history stays.
+//! configured number of them fits with its log.
+//!
+//! Only the newest verified snapshot and the log after it are mandatory. Everything older is deleted, oldest first, before a
+//! write or the next snapshot would fail: the history of `quorate.historyHours` when less than the headroom is free, and when
+//! two more segments are missing also the other snapshots, and last the log that followers still need.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_state::State;
@@ -14,13 +18,15 @@ use tokio::time::Instant;
 use super::compaction::Compaction;
 use crate::replica::Replica;
 use crate::storage::log::Log;
-use crate::storage::retention;
+use crate::storage::retention::{self, Shortage};
 use crate::system::tasks;
 
 /// How long a deletion may take to free its space. File systems free it late, and a backup keeps deleted files open.
 const RELEASE_TIME: Duration = Duration::from_secs(5);
 /// After a full disk, the log resumes only when three segments are free.
 const HEADROOM_SEGMENTS: u64 = 4;
+/// The part of the headroom that is not worth a configured snapshot. It gives an archive on this disk time to shrink first.
+const OPTIONAL_SEGMENTS: u64 = 2;
 /// What a znode takes in a snapshot beside its path and data, at most.
 const ZNODE_BYTES: u64 = 100;
 
@@ -76,28 +82,33 @@ pub(crate) fn headroom(log: &Log, replica: &Replica) -> u64 {
 }
 
 impl Compaction {
-    /// Runs until it is dropped. The newest `kept` snapshots and their log always stay.
+    /// Runs until it is dropped. `kept` is the configured number of snapshots.
     pub(super) async fn watch_disk(&self, kept: usize) {
         let mut measured = self.log.space_changes();
         measured.mark_changed();
         let mut last = None;
-        while measured.changed().await.is_ok() {
+        loop {
+            let has_failed = tokio::select! {
+                changed = measured.changed() => match changed {
+                    Ok(()) => false,
+                    Err(_) => return,
+                },
+                () = self.progress.lacks_space.notified() => true,
+            };
             let free = self.free_bytes().await;
-            let (headroom, is_full) = (headroom(&self.log, &self.replica), self.log.is_disk_full());
+            let headroom = headroom(&self.log, &self.replica);
+            let is_full = has_failed || self.log.is_disk_full();
             let segment_bytes = self.log.segment_bytes();
             let usable = free.saturating_add(self.log.bytes_on_disk());
             let sizes = (self.replica.inspect(snapshot_bytes_max), segment_bytes);
             let spare = self.progress.scaled(usable.saturating_sub(headroom));
             let bytes_max = log_bytes_max(spare, free, kept, sizes);
             self.progress.set_disk_bytes_max(bytes_max);
-            if !self.snapshots.has_retention() {
-                continue;
-            }
             last.take_if(|last: &mut Deletion| {
                 !is_full && (free >= headroom || last.has_freed_space(free, segment_bytes))
             });
             let missing = missing_bytes(free, headroom, is_full, last);
-            if missing > 0 && self.shrink(kept, missing).await {
+            if missing > 0 && self.shrink(kept, missing, is_full).await {
                 let at = Instant::now();
                 last = Some(Deletion { free, at });
             }
@@ -111,20 +122,45 @@ impl Compaction {
         free.ok().flatten().unwrap_or(u64::MAX)
     }
 
-    /// Deletes about `missing_bytes` of the oldest history. Returns true if there was any.
-    pub(super) async fn shrink(&self, kept: usize, missing_bytes: u64) -> bool {
-        let (store, log) = (self.snapshots.clone(), Arc::clone(&self.log));
-        let shrunk = tasks::blocking(move || retention::shrink(&store, &log, kept, missing_bytes));
-        // The next snapshot reports a failure of the disk.
-        let Ok(Ok(Some((upto, left)))) = shrunk.await else {
+    /// Deletes about `missing_bytes` of the oldest files. Returns true if that included a snapshot.
+    pub(super) async fn shrink(&self, kept: usize, missing_bytes: u64, is_full: bool) -> bool {
+        // A newer file may be a leader's snapshot that was not installed, and the library purges only up to one that it knows.
+        let Some(base) = self.raft.logs().snapshot().min(self.raft.applied_index()) else {
             return false;
         };
-        self.metrics.history.lock().shortened = Some(left);
+        let optional_bytes = match is_full {
+            true => 0,
+            false => OPTIONAL_SEGMENTS * self.log.segment_bytes(),
+        };
+        let shortage = Shortage {
+            kept,
+            base,
+            held_after: self.holds.limit(),
+            missing_bytes,
+            urgent_bytes: missing_bytes.saturating_sub(optional_bytes),
+            is_full,
+        };
+        if shortage.urgent_bytes > 0 {
+            self.holds.abandon_up_to(self.purge_requested.load(Relaxed));
+        }
+        let (store, log) = (self.snapshots.clone(), Arc::clone(&self.log));
+        let shrunk = tasks::blocking(move || retention::shrink(&store, &log, shortage));
+        // The next snapshot reports a failure of the disk.
+        let Ok(Ok(Some(shrunk))) = shrunk.await else {
+            return false;
+        };
+        self.purge_log(shrunk.purge_up_to).await.ok();
+        let Some(left) = shrunk.remainder else {
+            return false;
+        };
+        let mut status = self.metrics.history.lock();
+        status.shortened = Some(left);
+        status.lacks_snapshots |= shrunk.snapshots < kept;
         tracing::warn!(
-            "the disk is nearly full: deleted the oldest history, which now reaches back {left}, less than \
-             quorate.historyHours asks for; free some space or enlarge the disk"
+            snapshots_left = shrunk.snapshots,
+            "the disk is nearly full: deleted the oldest history, which now reaches back {left}; free some space or \
+             enlarge the disk"
         );
-        self.raft.trigger().purge_log(upto.index).await.ok();
         true
     }
 

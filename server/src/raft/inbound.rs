@@ -9,9 +9,11 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 use super::applier::Applier;
+use super::compaction::Progress;
 use super::handle::Raft;
 use super::log_store::to_entry_id;
 use super::offers::Offers;
+use super::replication::NewestTerm;
 use super::timings::SNAPSHOT_PAUSE;
 use super::types::{TypeConfig, Vote};
 use super::{snapshot_io, translate};
@@ -66,7 +68,9 @@ pub struct IncomingSnapshot {
     pub(crate) log: Arc<Log>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) offers: Arc<Offers>,
+    pub(crate) compaction: Arc<Progress>,
     pub(crate) leader: Vote,
+    pub(crate) newest_term: NewestTerm,
     pub(crate) last: LogPosition,
     pub(crate) receiver: SnapshotReceiver,
     /// Only one at a time.
@@ -78,8 +82,11 @@ pub(crate) fn too_large() -> ServiceError {
     failed("the snapshot does not fit into this server's memory limit")
 }
 
-/// Releases the permit after a pause.
-fn keep_for_a_while(permit: OwnedSemaphorePermit) {
+/// Makes room for the next attempt if the disk is full, and releases the permit after a pause.
+fn on_failure(error: &StorageError, compaction: &Progress, permit: OwnedSemaphorePermit) {
+    if error.is_no_space() {
+        compaction.lacks_space.notify_one();
+    }
     tasks::spawn(async move {
         tokio::time::sleep(SNAPSHOT_PAUSE).await;
         drop(permit);
@@ -112,10 +119,14 @@ impl Incoming for IncomingSnapshot {
             }),
             Err(error) => {
                 tracing::error!(%error, "cannot store a snapshot from the leader");
-                keep_for_a_while(permit);
+                on_failure(&error, &self.compaction, permit);
                 Err(failed(error))
             }
         }
+    }
+
+    async fn replaced(&mut self) {
+        self.newest_term.exceeds(self.leader.leader_id.term).await;
     }
 
     async fn finish(self) -> Result<SnapshotTaken, ServiceError> {
@@ -124,16 +135,18 @@ impl Incoming for IncomingSnapshot {
             log,
             replica,
             offers,
+            compaction,
             leader,
             last,
             receiver,
             permit,
+            ..
         } = self;
         let file = match blocking(move || receiver.finish()).await {
             Ok(file) => file,
             Err(error) => {
                 tracing::error!(%error, "cannot use a snapshot from the leader");
-                keep_for_a_while(permit);
+                on_failure(&error, &compaction, permit);
                 return Err(failed(error));
             }
         };

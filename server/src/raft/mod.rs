@@ -18,6 +18,7 @@ mod heartbeats;
 pub(crate) mod inbound;
 pub mod leadership;
 mod loading_limit;
+pub(crate) mod log_holds;
 mod log_search;
 pub mod log_store;
 pub(crate) mod member_change;

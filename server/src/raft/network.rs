@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout};
 use super::cold_start::ColdStart;
 use super::election_pause::ElectionPause;
 use super::heartbeats::Heartbeats;
+use super::log_holds::LogHolds;
 use super::log_search::LogSearch;
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::Silenced;
@@ -69,6 +70,7 @@ pub struct Network {
     search: LogSearch,
     pub(crate) forwarders: Forwarders,
     pub(crate) newest_term: NewestTerm,
+    pub(crate) holds: Arc<LogHolds>,
 }
 
 impl Network {
@@ -92,6 +94,7 @@ impl Network {
             search: LogSearch::new(log),
             forwarders: Forwarders::default(),
             newest_term: NewestTerm::default(),
+            holds: Arc::default(),
         }
     }
 
@@ -126,6 +129,7 @@ impl Network {
             election_pause: Arc::clone(&self.election_pause),
             heartbeats: Heartbeats::default(),
             search: self.search.clone(),
+            holds: Arc::clone(&self.holds),
         }
     }
 }
@@ -162,6 +166,7 @@ pub struct PeerClient {
     election_pause: Arc<ElectionPause>,
     heartbeats: Heartbeats,
     search: LogSearch,
+    holds: Arc<LogHolds>,
 }
 
 impl PeerClient {
@@ -202,6 +207,8 @@ impl PeerClient {
         let opened = self.peers.open_for_snapshot(server, &*self.electorate);
         let (mut reader, mut writer) = opened.await?;
         let _transferring = self.lane.traffic().snapshot_transfers.subscribe();
+        let last = snapshot.meta.last_log_id.map_or(0, |last| last.index);
+        let _hold = self.holds.hold_after(last);
         let patience = self.lane.traffic().with_round_trips(SNAPSHOT_TIMEOUT);
         let lost = |reason: &str| PeerError::Lost {
             server,
@@ -222,6 +229,7 @@ impl PeerClient {
         let mut sending = true;
         loop {
             if sending && writer.is_empty() {
+                self.holds.check(server, last)?;
                 let chunk = read_chunk(file.clone(), offset).await?;
                 offset += chunk.0.len() as u64;
                 let queued = if chunk.0.is_empty() {
@@ -323,6 +331,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let answers = replication::answers(
             lane,
             search,
+            &self.holds,
             silenced,
             forwarders,
             &self.newest_term,

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::log_holds::LogHolds;
 use super::log_search::LogSearch;
 use super::network::rpc_error;
 use super::quorum_loss::Silenced;
@@ -81,6 +82,11 @@ impl NewestTerm {
             is_newer
         });
     }
+
+    /// Resolves when the leader of a term after `term` has contacted this server. Cancel safe.
+    pub(super) async fn exceeds(&self, term: u64) {
+        self.0.subscribe().wait_for(|it| *it > term).await.ok();
+    }
 }
 
 fn replaced(server: u64) -> PeerError {
@@ -122,6 +128,7 @@ pub(super) type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 pub(super) fn answers<'s, S>(
     lane: &'s mut RpcLane,
     search: &'s LogSearch,
+    holds: &'s LogHolds,
     silenced: Silenced,
     forwarders: Forwarders,
     newest_term: &NewestTerm,
@@ -134,6 +141,7 @@ where
     let replication = Replication {
         lane,
         search,
+        holds,
         newest_term: newest_term.0.subscribe(),
         silenced,
         requests: Requests {
@@ -162,6 +170,7 @@ where
 struct Replication<'s, S> {
     lane: &'s mut RpcLane,
     search: &'s LogSearch,
+    holds: &'s LogHolds,
     newest_term: watch::Receiver<u64>,
     silenced: Silenced,
     requests: Requests<S>,
@@ -311,6 +320,8 @@ where
         previous: Option<LogId>,
     ) -> Result<(), PeerError> {
         self.silenced.check(self.lane.server())?;
+        let position = previous.map_or(0, |it| it.index);
+        self.holds.check(self.lane.server(), position)?;
         let last = request.entries.last().map(|entry| entry.log_id);
         let append = translate::append(request).map_err(|error| PeerError::Failed {
             server: self.lane.server(),

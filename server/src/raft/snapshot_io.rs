@@ -227,9 +227,9 @@ pub(crate) async fn newest_up_to(
 /// Why no snapshot was written.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// The disk is full, or no file descriptor is free. Old snapshots stay, and a later attempt may succeed.
+    /// The disk is full, or no file descriptor is free. A later attempt may succeed.
     #[error("cannot write a snapshot now: {0}")]
-    NoSpace(String),
+    Later(StorageError),
     /// The disk can no longer be trusted.
     #[error("cannot write a snapshot: {0}")]
     Failed(String),
@@ -269,17 +269,12 @@ pub async fn write(source: Source, snapshots: SnapshotStore) -> Result<(), Write
     let written = crate::system::tasks::blocking(write)
         .await
         .unwrap_or_else(|error| Err(error.into()));
-    written.map_err(|error| match is_no_space(&*error) {
-        true => WriteError::NoSpace(error.to_string()),
-        false => WriteError::Failed(error.to_string()),
+    written.map_err(|error| match error.downcast_ref::<StorageError>() {
+        Some(error) if error.is_no_space() || error.is_out_of_descriptors() => {
+            WriteError::Later(error.clone())
+        }
+        _ => WriteError::Failed(error.to_string()),
     })
-}
-
-/// Whether the disk is full.
-fn is_no_space(error: &(dyn Error + Send + Sync + 'static)) -> bool {
-    error
-        .downcast_ref::<StorageError>()
-        .is_some_and(|error| error.is_no_space() || error.is_out_of_descriptors())
 }
 
 /// A snapshot file in the Raft library's form.

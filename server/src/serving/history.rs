@@ -40,6 +40,11 @@ impl Node {
             let text = "cannot write to quorate.archiveDir, which will lead to a gap: see the server's log";
             add(false, "archive-failing", text.to_owned());
         }
+        if status.lacks_snapshots {
+            let text = "fewer snapshots than autopurge.snapRetainCount are kept, and less history for undo, because the \
+                        disk was nearly full: free some space or enlarge the disk";
+            add(false, "snapshots", text.to_owned());
+        }
         for (left, wanted, name, key) in [
             (status.shortened, config.history, "history", "historyHours"),
             (

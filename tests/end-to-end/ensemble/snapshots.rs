@@ -1,16 +1,21 @@
 //! Snapshots under load: servers that were away for too long to catch up from the log, and
 //! are killed while they catch up.
 
+use std::fs;
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_tests::client::{Connection, PERSISTENT, create, set_data};
-use quorate_tests::ensemble::PATIENCE;
+use quorate_tests::disk::SmallDisk;
+use quorate_tests::ensemble::{Ensemble, PATIENCE};
 use quorate_tests::scene::{CUTS_LOG, Scene, play};
 use quorate_tests::server::Product;
-use quorate_tests::this_test::say;
-use rand::Rng;
+use quorate_tests::this_test::{say, until};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
+use crate::ensemble::members::open;
 use crate::ensemble::scene::{ensemble, product, times};
 
 /// Far more than any server keeps of its log, with the settings below.
@@ -86,4 +91,146 @@ fn start_for_a_moment(scene: &mut Scene, server: u64) {
     scene.ensemble.spawn(server).unwrap();
     let moment = scene.rng.random_range(0..600);
     thread::sleep(Duration::from_millis(moment));
+}
+
+/// The size of the data in transit, and how much of that the two kernels may buffer.
+const DATA_BYTES: u64 = 40_000_000;
+const BUFFERED_BYTES: u64 = 16_000_000;
+
+/// The indexes of a server's snapshots, and the length of one that is incomplete.
+fn snapshot_files(data_dir: &Path) -> (Vec<u64>, Option<u64>) {
+    let (mut complete, mut partial) = (Vec::new(), None);
+    for file in fs::read_dir(data_dir).unwrap().flatten() {
+        let name = file.file_name().into_string().unwrap();
+        let number = |suffix| {
+            let number = name.strip_prefix("snapshot-")?.strip_suffix(suffix)?;
+            number.parse::<u64>().ok()
+        };
+        complete.extend(number(".snap"));
+        if number(".snap.tmp").is_some() {
+            partial = file.metadata().ok().map(|it| it.len());
+        }
+    }
+    (complete, partial)
+}
+
+/// Writes until server 1 has replaced all its snapshots, and has purged its log accordingly.
+fn replace_snapshots(ensemble: &Ensemble) {
+    let indexes = || snapshot_files(&ensemble.data_dir(1)).0.into_iter();
+    let mut client = open(ensemble, 1);
+    // The second round lets the purge of the first one finish.
+    let mut newest = indexes().max();
+    for is_first in [true, false] {
+        until(|| {
+            for _ in 0..10 {
+                assert_eq!(client.ask(&set_data(FILLER, b"", -1)).code(), 0);
+            }
+            let index = if is_first {
+                indexes().min()
+            } else {
+                indexes().max()
+            };
+            (index > newest).then_some(()).ok_or("too few snapshots")
+        });
+        newest = indexes().max();
+    }
+}
+
+/// Three servers that take frequent snapshots, and prefer server 1 as their leader.
+fn led_by_the_first() -> Ensemble {
+    ensemble(3)
+        .with("quorate.leaderPriority", "1:2")
+        .with("quorate.heartbeatMs", "200")
+        .with("snapCount", "100")
+}
+
+/// Stores incompressible data through server 1.
+fn store(ensemble: &Ensemble, bytes: u64) {
+    let (mut client, mut random) = (open(ensemble, 1), StdRng::seed_from_u64(1));
+    assert_eq!(client.ask(&create(FILLER, b"", PERSISTENT)).code(), 0);
+    let mut value = vec![0; 1_000_000];
+    for number in 0..bytes / 1_000_000 {
+        random.fill(&mut value[..]);
+        let created = client.ask(&create(&format!("/n{number}"), &value, PERSISTENT));
+        assert_eq!(created.code(), 0);
+    }
+}
+
+/// Server 1 leads, and server 3 is frozen while it receives a snapshot from it.
+fn frozen_in_transfer() -> Ensemble {
+    let mut ensemble = led_by_the_first();
+    ensemble.start().unwrap();
+    ensemble.wait_for_leader(&[1]).unwrap();
+    ensemble.kill(3);
+    store(&ensemble, DATA_BYTES);
+    // A busy machine can make this thread miss the transfer.
+    for _ in 0..5 {
+        replace_snapshots(&ensemble);
+        ensemble.spawn(3).unwrap();
+        let received = |it: &Ensemble| snapshot_files(&it.data_dir(3)).1;
+        let (before, deadline) = (installed(&ensemble), Instant::now() + PATIENCE);
+        while received(&ensemble) <= Some(0) && installed(&ensemble) == before {
+            assert!(Instant::now() < deadline, "{}", ensemble.log(3));
+            thread::sleep(Duration::from_millis(2));
+        }
+        ensemble.freeze(3).unwrap();
+        let is_early = |bytes| bytes < DATA_BYTES - BUFFERED_BYTES;
+        if received(&ensemble).is_some_and(is_early) && installed(&ensemble) == 0 {
+            return ensemble;
+        }
+        ensemble.kill(3);
+        fs::remove_file(ensemble.folder(3).join("server.log")).unwrap();
+    }
+    panic!("every transfer was missed");
+}
+
+fn installed(ensemble: &Ensemble) -> usize {
+    ensemble.log(3).matches(INSTALLED).count()
+}
+
+#[test]
+fn a_leader_that_freezes_while_it_sends_a_snapshot_does_not_stop_the_others() {
+    let mut ensemble = frozen_in_transfer();
+    ensemble.freeze(1).unwrap();
+    ensemble.thaw(3).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
+    let written = open(&ensemble, 3).ask(&set_data(FILLER, b"", -1));
+    assert_eq!(written.code(), 0);
+}
+
+#[test]
+fn a_follower_needs_one_snapshot_although_the_leader_takes_several_during_the_transfer() {
+    let mut ensemble = frozen_in_transfer();
+    replace_snapshots(&ensemble);
+    ensemble.thaw(3).unwrap();
+    ensemble.wait_until_all_serve().unwrap();
+    assert_eq!(installed(&ensemble), 1, "{}", ensemble.log(3));
+}
+
+#[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
+fn a_follower_gives_up_its_history_for_a_snapshot_that_is_larger_than_its_own() {
+    let disk = SmallDisk::mount(20);
+    let mut ensemble = led_by_the_first().with("quorate.logSegmentBytes", "1048576");
+    ensemble
+        .set_data_dir(3, &disk.folder().join("data"))
+        .unwrap();
+    ensemble.spawn(1).unwrap();
+    ensemble.spawn(2).unwrap();
+    ensemble.set("quorate.historyHours", "24");
+    ensemble.start().unwrap();
+    ensemble.wait_for_leader(&[1]).unwrap();
+    let mut client = open(&ensemble, 3);
+    until(|| {
+        for _ in 0..20 {
+            assert_eq!(client.ask(&set_data("/", &[7; 20_000], -1)).code(), 0);
+        }
+        let is_full = ensemble.log(3).contains("the disk is nearly full");
+        is_full.then_some(()).ok_or("the history still fits")
+    });
+    ensemble.kill(3);
+    store(&ensemble, 7_000_000);
+    replace_snapshots(&ensemble);
+    ensemble.start().unwrap();
+    assert!(installed(&ensemble) > 0, "{}", ensemble.log(3));
 }

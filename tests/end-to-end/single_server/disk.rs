@@ -251,6 +251,37 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
     node.kill();
 }
 
+/// Three snapshots and their logs never fit, but one does, with its log and its successor.
+#[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
+fn incompressible_data_that_does_not_grow_never_fills_a_disk_of_five_times_its_size() {
+    const ZNODES: usize = 500;
+    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    let disk = SmallDisk::mount(50);
+    node.set_data_dir(&disk.folder().join("data"));
+    node.start();
+    let mut client = node.connect_for(60_000);
+    for number in 0..ZNODES * 10 {
+        let (path, value) = (format!("/n{}", number % ZNODES), value(number));
+        let request = match number < ZNODES {
+            true => create(&path, &value, 0),
+            false => set_data(&path, &value, -1),
+        };
+        // At full speed, the log can outrun the snapshot that replaces it.
+        until(|| match client.ask(&request).code() {
+            0 => Ok(()),
+            _ => Err(node.log()),
+        });
+    }
+    assert_has(&node.word("peer"), "autopurge.snapRetainCount");
+    node.kill();
+    node.start();
+    let last = node.connect().ask(&get_data("/n0", false));
+    assert_eq!(last.data(), Some(&value(ZNODES * 9)[..]));
+    // The disk goes first.
+    node.kill();
+}
+
 fn newest_chunk(archive: &Path) -> Option<PathBuf> {
     let list = |directory: &Path| {
         fs::read_dir(directory)
@@ -283,8 +314,10 @@ fn history_and_an_archive_on_the_data_disk_shrink_oldest_first_and_no_write_fail
         node.start();
         let mut client = node.connect_for(60_000);
         client.ask(&create("/x", b"", 0));
+        let (mut random, mut bytes) = (StdRng::seed_from_u64(1), vec![0; 50_000]);
         let mut write = |_| {
-            let reply = client.ask(&set_data("/x", &[7; 50_000], -1));
+            random.fill(&mut bytes[..]);
+            let reply = client.ask(&set_data("/x", &bytes, -1));
             assert_eq!(reply.code(), 0, "{}", node.log());
             reply.stat().unwrap().mzxid.0
         };

@@ -36,6 +36,9 @@ const APPENDS_BYTES_MAX: usize = 16 << 20;
 /// The acknowledgements of a receiver's progress reports queue behind the snapshot. The limit also frees the receiver for
 /// another snapshot if the sender's machine has failed.
 const SNAPSHOT_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
+/// A snapshot is given up after this many report intervals without a byte, 30 s. A sender that is alive gives up sooner, but a
+/// frozen one, or a proxy, keeps the connection open.
+const SNAPSHOT_SILENT_INTERVALS_MAX: u32 = 60;
 /// How long a connection that has ended is still read.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
@@ -242,17 +245,31 @@ async fn take_snapshot<I: Incoming>(
     writer.io().give_up_after(SNAPSHOT_UNACKNOWLEDGED_MAX)?;
     let mut missing = begin.length;
     let (mut report_at, mut reported) = (Instant::now() + REPORT_INTERVAL, (missing, 0));
+    // A count, so that a pause of this server is not taken for the sender's silence.
+    let mut silent_intervals = 0;
     loop {
         // The sender cannot see how its kernel's buffer drains into a slow link.
         if Instant::now() >= report_at {
             report_at = Instant::now() + REPORT_INTERVAL;
             let position = (missing, reader.buffered());
             if std::mem::replace(&mut reported, position) != position {
+                silent_intervals = 0;
                 writer.queue(Kind::Busy, call, &())?;
                 writer.flush().await?;
+            } else if silent_intervals == SNAPSHOT_SILENT_INTERVALS_MAX {
+                return Ok(Err(ServiceError("the transfer has stalled".to_owned())));
+            } else {
+                silent_intervals += 1;
             }
         }
-        let Ok(frame) = timeout_at(report_at, reader.next()).await else {
+        let frame = tokio::select! {
+            biased;
+            () = incoming.replaced() => {
+                return Ok(Err(ServiceError("a later leader has replaced the sender".to_owned())));
+            }
+            frame = timeout_at(report_at, reader.next()) => frame,
+        };
+        let Ok(frame) = frame else {
             continue;
         };
         let frame = frame?.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;

@@ -40,6 +40,8 @@ pub struct Progress {
     wants_extra: watch::Sender<bool>,
     /// Has a receiver while a snapshot is being written.
     pub(super) writing: watch::Sender<()>,
+    /// Notified when a leader's snapshot has not fitted on the disk. It may be far larger than this server's own.
+    pub(in crate::raft) lacks_space: Notify,
 }
 
 impl Progress {
@@ -58,6 +60,7 @@ impl Progress {
             shrunk: Notify::new(),
             wants_extra: watch::Sender::new(false),
             writing: watch::Sender::new(()),
+            lacks_space: Notify::new(),
         }
     }
 

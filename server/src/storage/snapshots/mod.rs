@@ -99,10 +99,6 @@ impl SnapshotStore {
         self.retention = retention;
     }
 
-    pub(crate) fn has_retention(&self) -> bool {
-        !self.retention.is_zero()
-    }
-
     /// How many snapshots the retention needs: all that are younger, and the one before them.
     pub(crate) fn retained(&self) -> Result<usize, StorageError> {
         if self.retention.is_zero() {
@@ -240,14 +236,20 @@ impl SnapshotStore {
         }
         let whole: Vec<SnapshotFile> = all.into_iter().filter_map(Result::ok).collect();
         let (kept, purged) = whole.split_at(keep.max(1).min(whole.len()));
-        for snapshot in purged {
+        self.remove_all(purged)?;
+        Ok(kept.last().and_then(|snapshot| snapshot.info.last))
+    }
+
+    /// Durably removes these snapshots. The caller knows that a newer one is intact.
+    pub(super) fn remove_all(&self, snapshots: &[SnapshotFile]) -> Result<(), StorageError> {
+        for snapshot in snapshots {
             self.remove(&snapshot.path)?;
         }
-        if !purged.is_empty() {
+        if !snapshots.is_empty() {
             let synced = self.disk.sync_folder(&self.folder);
             synced.map_err(StorageError::during("sync", &self.folder))?;
         }
-        Ok(kept.last().and_then(|snapshot| snapshot.info.last))
+        Ok(())
     }
 
     /// Removes the snapshot up to `index`. The caller knows that the log and the other snapshots make up for it.

@@ -1,7 +1,7 @@
 //! On a full disk, a server's history and its archive lose their oldest part, and no more than is needed.
 
 use super::*;
-use crate::storage::retention;
+use crate::storage::retention::{self, Shortage};
 
 /// Commands per snapshot. Their chunk is several times as large as the snapshot.
 const STEP: u64 = 200;
@@ -51,23 +51,66 @@ impl Scene {
     }
 }
 
+/// Shrinks a server that is to keep three snapshots. Returns how many steps of its history are left.
+fn shrink(scene: &mut Scene, adjust: impl FnOnce(&mut Shortage)) -> Option<u64> {
+    let mut shortage = Shortage {
+        kept: 3,
+        base: u64::MAX,
+        held_after: u64::MAX,
+        missing_bytes: u64::MAX,
+        urgent_bytes: 0,
+        is_full: false,
+    };
+    adjust(&mut shortage);
+    let (store, log) = (scene.store(), &scene.maker.log);
+    for snapshot in store.list().unwrap() {
+        store.verify(&snapshot.unwrap()).unwrap();
+    }
+    let shrunk = retention::shrink(&store, log, shortage).unwrap()?;
+    log.purge(log.id_at(shrunk.purge_up_to).unwrap()).unwrap();
+    // The vote follows the purge to the disk.
+    scene.maker.vote(1, 1);
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
+    while scene.maker.log.bytes_freed_by_purge(shrunk.purge_up_to) > 0 {
+        assert!(
+            std::time::Instant::now() < deadline,
+            "no segment is removed"
+        );
+        std::thread::yield_now();
+    }
+    Some(scene.steps_left(&Timeline::of_server(&scene.folders()).unwrap()))
+}
+
 #[test]
-fn a_server_deletes_its_oldest_history_and_never_the_snapshots_that_it_must_keep() {
+fn a_server_deletes_its_oldest_history_first_and_configured_snapshots_only_if_that_is_urgent() {
     let mut scene = Scene::new();
     (0..6).for_each(|_| scene.step());
-    let log = &scene.maker.log;
-    let step_bytes = log.bytes_freed_by_purge(6 * STEP) / 6;
-    let shrink = |missing_bytes| {
-        let shrunk = retention::shrink(&scene.store(), log, 3, missing_bytes).unwrap();
-        log.purge(shrunk?.0).unwrap();
-        // The vote follows the purge to the disk.
-        scene.maker.vote(1, 1);
-        Some(scene.steps_left(&Timeline::of_server(&scene.folders()).unwrap()))
-    };
-    assert_eq!(shrink(step_bytes * 3 / 2), Some(4));
-    assert_eq!(shrink(1), Some(3));
-    assert_eq!(shrink(u64::MAX), Some(2));
-    assert_eq!(shrink(u64::MAX), None);
+    let step_bytes = scene.maker.log.bytes_freed_by_purge(6 * STEP) / 6;
+    let missing = |bytes| move |it: &mut Shortage| it.missing_bytes = bytes;
+    assert_eq!(shrink(&mut scene, missing(step_bytes * 3 / 2)), Some(4));
+    assert_eq!(shrink(&mut scene, missing(1)), Some(3));
+    assert_eq!(shrink(&mut scene, missing(u64::MAX)), Some(2));
+    assert_eq!(shrink(&mut scene, missing(u64::MAX)), None);
+    assert_eq!(shrink(&mut scene, |it| it.urgent_bytes = 1), Some(1));
+    assert_eq!(shrink(&mut scene, |it| it.urgent_bytes = u64::MAX), Some(0));
+    assert_eq!(shrink(&mut scene, |it| it.urgent_bytes = u64::MAX), None);
+    assert_eq!(scene.store().list().unwrap().len(), 1);
+}
+
+#[test]
+fn the_snapshot_in_use_always_stays_and_the_log_that_a_follower_needs_goes_last() {
+    let mut scene = Scene::new();
+    (0..6).for_each(|_| scene.step());
+    let purged = |scene: &Scene| scene.maker.log.state().purged.unwrap().index;
+    shrink(&mut scene, |it| {
+        (it.held_after, it.urgent_bytes) = (STEP, 1)
+    });
+    assert_eq!(purged(&scene), STEP);
+    shrink(&mut scene, |it| {
+        (it.base, it.held_after, it.urgent_bytes) = (5 * STEP, STEP, u64::MAX);
+    });
+    assert_eq!(purged(&scene), 5 * STEP);
+    assert_eq!(scene.store().list().unwrap().len(), 2);
 }
 
 #[test]
