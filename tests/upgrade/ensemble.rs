@@ -55,8 +55,12 @@ fn join(programs: [Option<PathBuf>; 3]) {
     for (id, program) in (1..).zip(programs) {
         ensemble.launch(id).program = program;
     }
-    ensemble.spawn(1).unwrap();
-    ensemble.spawn(2).unwrap();
+    for id in [1, 2] {
+        if ensemble.launch(id).program.is_none() {
+            ensemble.bootstrap(&[id]).unwrap();
+        }
+        ensemble.spawn(id).unwrap();
+    }
     ensemble.wait_until_all_serve().unwrap();
     write(&ensemble, 2, "/before");
     let is_current = ensemble.launch(3).program.is_none();

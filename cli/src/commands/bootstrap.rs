@@ -1,4 +1,4 @@
-//! `quorate bootstrap`: the one-time act that lets empty servers with `db.autocreate=false` create an ensemble.
+//! `quorate bootstrap`: the one-time act that lets a majority of empty servers create an ensemble.
 //!
 //! The command writes the bootstrap marker into a local data directory, or makes waiting servers write their own
 //! through the admin port ([`endpoint`]).
@@ -30,7 +30,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
     docker compose run --rm zk1 quorate bootstrap --container\n  \
     quorate bootstrap --token-file token http://zk1:8080 http://zk2:8080 http://zk3:8080\n\n\
     With db.autocreate=false, an empty server may join an existing ensemble, but creates one only if its data \
-    directory holds the bootstrap marker (the file `initialize`). This command writes the marker. Run it for each \
+    directory holds the bootstrap marker (the file `initialize`). With db.autocreate=true, a majority with the marker \
+    does not wait for the other voters. This command writes the marker. Run it for each \
     server of a new ensemble, before the server starts or while it waits for its peers. The marker is valid only for \
     the server.N lines that it was written for, and the first start consumes it. Do not run this command for a server \
     that is to join an existing ensemble, or that has lost its disk.\n\n\

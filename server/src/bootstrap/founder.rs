@@ -69,6 +69,8 @@ pub(crate) struct Terms<'a> {
     pub(crate) randomness: &'a dyn Randomness,
     /// Called in every round. Returns why this server may not bootstrap an empty ensemble.
     pub(crate) refusal: &'a (dyn Fn() -> Option<String> + Sync),
+    /// Called in every round. See [`Undecided::is_declared_new`].
+    pub(crate) is_declared_new: &'a (dyn Fn() -> bool + Sync),
     /// This server's node, if it is the only one.
     pub(crate) alone: Option<PeerNode>,
     /// Enable the etcd API in the first snapshot. Later that needs a confirmation from every member.
@@ -290,6 +292,8 @@ impl Founder<'_> {
             ledger: self.stored.ledger.clone(),
             source: self.source,
             has_permit,
+            // A provisional ensemble has consumed its marker.
+            is_declared_new: self.local.provisional.is_some() || (self.terms.is_declared_new)(),
             is_former_member: self.local.spent.is_some() && !self.is_rolled_back
                 || self.stored.former_members.is_some(),
             provisional: self.local.provisional,

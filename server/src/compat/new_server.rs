@@ -67,6 +67,7 @@ impl NewServer<'_> {
             clock: &SystemClock::new(),
             randomness: &SystemRandomness,
             refusal: &|| self.founds_nothing.clone(),
+            is_declared_new: &|| false,
             alone: None,
             opens_kv: false,
             proposal: (self.proposal.0, Zxid(self.proposal.1)),

@@ -35,6 +35,7 @@ pub(crate) struct EtcdSettings {
     pub(crate) sockets: Vec<EtcdSocket>,
     pub(crate) peer_listeners: Vec<ListenAddress>,
     pub(crate) listens_before_bootstrap: bool,
+    pub(crate) is_new_cluster: bool,
     /// Overrides [`Settings::etcd_url`].
     pub(crate) url: Option<String>,
     pub(crate) name: Option<String>,
@@ -98,6 +99,7 @@ impl EtcdSettings {
             sockets,
             peer_listeners: peer_listeners.map(|(address, _)| address).collect(),
             listens_before_bootstrap: set.is("etcd.listenBeforeBootstrap"),
+            is_new_cluster: set.is("etcd.newCluster"),
             url: set.set_text("etcd.url").map(str::to_owned).or(socket),
             name: name.map(str::to_owned),
             reconfig_enabled: set.is(RECONFIG),

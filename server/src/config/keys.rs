@@ -79,8 +79,8 @@ pub(super) const TABLES: &[&[Key]] = &[
              `dataDir` or `dataLogDir` that no server has used, which catches an unmounted volume. A `version-2` \
              subdirectory marks the directory as intended for use."),
         key("db.autocreate", Switch, "true",
-            "With `false`, a server without data does not bootstrap a new ensemble; it can only join an existing \
-             one. `quorate bootstrap` writes a one-time marker (the file `initialize` beside `myid`) that \
+            "With `true`, servers bootstrap a new ensemble once every voter is running and empty. With `false`, a server \
+             without data can only join an existing ensemble. `quorate bootstrap` writes a one-time marker (the file `initialize` beside `myid`) that \
              permits one bootstrap. Recommended in production: see [deployment](guides/deploy.md)."),
         key("quorate.ignoreZookeeperData", Switch, "false",
             "Do not [migrate ZooKeeper's data](coming-from-zookeeper.md): keep the server's own data, or start empty. \
@@ -106,7 +106,8 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("quorate.snapshotIntervalMs", Number(-BYTES_MAX, BYTES_MAX), "86400000",
             "Take a snapshot after at most this many milliseconds if anything was written. 0 disables this trigger."),
         key("autopurge.snapRetainCount", AtLeast(I32_MIN, I32_MAX, 3, "the minimum number of snapshots to keep"), "3",
-            "Number of snapshots to keep, along with the log since the oldest of them. The minimum is 3.")
+            "Number of snapshots to keep, along with the log since the oldest of them. The minimum is 3. On a nearly \
+             full disk, only the newest is kept.")
             .flag("Log and snapshots", "snapshots-kept", "N", "QUORATE_SNAPSHOTS_KEPT"),
         key("autopurge.purgeInterval", Of(value::interval), "1",
             "0 keeps all snapshots and logs. With any other value, old ones are deleted as soon as a newer \
@@ -327,6 +328,9 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("etcd.listenBeforeBootstrap", Switch, "true",
             "With `false`, an empty server whose lines name only itself [skips the 5 s wait](guides/from-etcd.md#startup-and-readiness), \
              and listens for former peers while it serves."),
+        key("etcd.newCluster", Switch, "false",
+            "Set by `quorate etcd` for `--initial-cluster-state=new`: as in etcd, a majority of empty members bootstraps without \
+             the rest. Other servers use [`quorate bootstrap`](guides/deploy.md#bootstrap-the-ensemble) for that."),
         key("etcd.gatewayEnabled", Switch, "true", "`false` disables the JSON gateway of the etcd port."),
         key("etcd.corsOrigins", Text, "",
             "Comma-separated origins whose web pages may use the JSON gateway, or `*` for any."),

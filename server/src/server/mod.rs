@@ -169,7 +169,7 @@ impl Server {
             let ready = start.prepare().await?;
             match Self::run(ready, startup_port, client_side, &origin).await? {
                 Ok(server) => return Ok(server),
-                Err(misfit) => start.resolve(misfit).await?,
+                Err(misfit) => start.resolve(misfit)?,
             }
         }
     }

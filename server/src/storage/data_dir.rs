@@ -109,7 +109,7 @@ impl Continued {
         ancestors.filter_map(move |(id, bit)| (forks & bit == 0).then_some(id))
     }
 
-    /// Returns true if a standalone configuration has made these data from those of another ensemble.
+    /// Returns true if an earlier release has made these data from another ensemble's, for a server that listed only itself.
     pub(crate) fn is_fork(&self) -> bool {
         self.forks & 1 == 1
     }
@@ -129,14 +129,6 @@ impl Continued {
             forks: 0,
             copies: (self.copies << 1) & 0b1111,
             was_single: false,
-        }
-    }
-
-    /// Adds an ensemble that a standalone configuration has left.
-    pub(crate) fn and_fork(self, left: u64, since: i64) -> Self {
-        Self {
-            forks: (self.forks << 1 | 1) & 0b1111,
-            ..self.and(left, since)
         }
     }
 

@@ -69,8 +69,7 @@ def restore_all_etcd(lab: Lab, size: int, program: Path = CURRENT) -> list[EtcdM
     return members
 
 
-# In the remaining entry points, only server 1 has data. Without the strict setting, the empty majority would bootstrap
-# an empty ensemble while server 1 is down, which is a documented limit.
+# In the remaining entry points, only server 1 has data.
 
 
 def restore_one(lab: Lab, size: int, program: Path = CURRENT) -> list[ZooServer]:
@@ -94,7 +93,7 @@ def grow(lab: Lab, size: int, program: Path = CURRENT) -> list[ZooServer]:
 
 
 ENTRY_POINTS = {
-    "bootstrap": EntryPoint(bootstrap),
+    "bootstrap": EntryPoint(bootstrap, Needs.ALL),
     "bootstrap-strict": EntryPoint(bootstrap_strict),
     "bootstrap-etcd": EntryPoint(bootstrap_etcd),
     "takeover-zookeeper": EntryPoint(takeover_zookeeper),

@@ -754,6 +754,19 @@ def new_cluster_serves_with_one_member_absent(lab: Lab) -> None:
 
 
 @scenario
+def new_ensemble_waits_for_every_voter_unless_a_majority_has_the_marker(lab: Lab) -> None:
+    *majority, late = servers = entry_points.bootstrap(lab, 3)
+    start(majority)
+    lab.until("they name the command", lambda: all("quorate bootstrap" in it.process.output() for it in majority))
+    run(CURRENT, "bootstrap", majority[0].target())
+    require(not lab.within(TEMPTATION_S, lambda: majority[0].put("early")), "one marker was enough")
+    run(CURRENT, "bootstrap", majority[1].target())
+    lab.converge(majority)
+    late.start()
+    lab.converge(servers)
+
+
+@scenario
 @also_with_tls()
 def grown_ensemble_survives_its_first_server_with_one_that_starts_late(lab: Lab) -> None:
     first, second, late = servers = lab.ensemble(ZooServer, 3)

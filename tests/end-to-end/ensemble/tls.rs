@@ -80,6 +80,7 @@ fn a_server_with_the_certificate_of_another_is_not_let_in() {
     let mut ensemble = with_stores(ensemble, "ssl.quorum.").with("sslQuorum", "true");
     certify(&ensemble, &authority);
     fs::copy(ensemble.folder(2).join(OWN), ensemble.folder(3).join(OWN)).unwrap();
+    ensemble.bootstrap(&[1, 2]).unwrap();
     ensemble.spawn(1).unwrap();
     ensemble.spawn(2).unwrap();
     ensemble.wait_until_all_serve().unwrap();

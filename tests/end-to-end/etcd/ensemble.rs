@@ -14,6 +14,7 @@ use quorate_tests::etcd::{Gateway, base64, ensemble, list, number, revision, sta
 #[test]
 fn a_new_ensemble_opens_the_api_while_a_member_has_never_started() {
     let mut ensemble = ensemble(3);
+    ensemble.bootstrap(&[1, 2]).unwrap();
     ensemble.spawn(1).unwrap();
     ensemble.spawn(2).unwrap();
     let one = Gateway::of(&ensemble, 1);
@@ -25,6 +26,7 @@ fn a_new_ensemble_opens_the_api_while_a_member_has_never_started() {
 fn after_an_upgrade_the_api_opens_when_all_members_have_answered_and_says_so_until_then() {
     let mut ensemble = ensemble(3);
     ensemble.unset("etcdPort");
+    ensemble.bootstrap(&[1, 2]).unwrap();
     ensemble.spawn(1).unwrap();
     ensemble.spawn(2).unwrap();
     ensemble.wait_until_all_serve().unwrap();

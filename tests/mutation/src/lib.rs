@@ -150,7 +150,7 @@ pub enum Canary {
     AddressesOfTheLog,
     /// A server whose data know only itself serves whatever its lines say.
     AloneWhateverTheLines,
-    /// A server whose lines name it alone does not listen whether the others still call.
+    /// A recovered or empty server that starts alone does not listen whether the others still call.
     AloneWithoutListening,
     /// A new ensemble has the id of the one before.
     SameEnsembleAgain,
@@ -175,9 +175,9 @@ pub enum Canary {
     // Membership changes. All were so in a release.
     /// Votes and acknowledgements count by server id, whichever data directory sends them.
     VotesCountById,
-    /// A server that went standalone by its configuration fences its old ensemble.
-    StandaloneFencesMajority,
-    /// Deletes and ACL changes do not count as use, so a standalone server discards them when it rejoins.
+    /// A majority of empty servers bootstraps without the other voters, although no operator has asked for that.
+    MajorityBootstraps,
+    /// Deletes and ACL changes do not count as use, so a server discards them when it yields to another ensemble.
     DeletesAreNoUse,
     /// A resumed membership change keeps a server's `Joining` or `Leaving` stage.
     StageKeptOnResume,

@@ -348,6 +348,15 @@ impl Ensemble {
         Ok(())
     }
 
+    /// Runs `quorate bootstrap` for these empty servers, so that they do not wait for the other voters.
+    pub fn bootstrap(&self, ids: &[u64]) -> io::Result<()> {
+        for id in ids {
+            let mut command = isolated(quorate_binary()?);
+            succeed(command.arg("bootstrap").arg(self.write_config(*id)?))?;
+        }
+        Ok(())
+    }
+
     /// Writes the `zoo.cfg` of a server; returns where it is.
     pub fn write_config(&self, id: u64) -> io::Result<PathBuf> {
         let config = self.folder(id).join("zoo.cfg");

@@ -148,7 +148,10 @@ fn ensemble(product: Product, settings: &Settings) -> io::Result<Ensemble> {
 
 /// The others first, so that in an ensemble the server under test follows.
 fn start_all(ensemble: &mut Ensemble) -> io::Result<()> {
-    for id in ensemble.ids().into_iter().filter(|id| *id != ID) {
+    for id in ensemble.others(ID) {
+        if ensemble.product() == Product::Quorate {
+            ensemble.bootstrap(&[id])?;
+        }
         ensemble.spawn(id)?;
     }
     if !ensemble.awake().is_empty() {

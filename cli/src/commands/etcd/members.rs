@@ -545,6 +545,7 @@ impl Membership {
         let own = [
             setting("quorate.serverId", self.own.to_string()),
             setting("db.autocreate", self.is_new.to_string()),
+            setting("etcd.newCluster", self.is_new.to_string()),
         ];
         lines.chain(own).collect()
     }

@@ -97,6 +97,18 @@ impl Situation<'_> {
         )
     }
 
+    fn absent_voters(&self) -> String {
+        let is_absent =
+            |id: &u64| *id != self.applicant.server && !self.round.peers.contains_key(id);
+        let absent = self.applicant.lines.voters().into_iter().filter(is_absent);
+        let absent: Vec<String> = absent.map(|id| format!("server {id}")).collect();
+        format!(
+            "this server has no data, and {} may have the ensemble's: start every voter; only for a new ensemble that \
+             must begin without them, run `quorate bootstrap` on a majority of the voters",
+            absent.join(" or ")
+        )
+    }
+
     pub(crate) fn explain(&self, obstacle: Obstacle) -> String {
         let reason = match self.underlying(obstacle) {
             Obstacle::SeveralEnsembles => {
@@ -133,10 +145,11 @@ impl Situation<'_> {
             Obstacle::Voters { present, needed } => match self.refusal {
                 Some(refusal) if self.source.is_none() => refusal.to_owned(),
                 _ => format!(
-                    "a new ensemble needs {needed} of its voters, and {present} can take part: start the others; with \
-                     db.autocreate=false, an empty server needs `quorate bootstrap`"
+                    "a new ensemble needs {needed} of its voters, and {present} can take part: start the others; only \
+                     for a new ensemble, run `quorate bootstrap` on each empty server"
                 ),
             },
+            Obstacle::AbsentVoters => self.absent_voters(),
             Obstacle::Sources { present, of } => too_few_of_etcd(present, of),
             Obstacle::AllVoters { holders } => self.too_few_holders(holders),
             Obstacle::NotFounder { peer } => format!(

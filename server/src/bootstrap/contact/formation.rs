@@ -57,8 +57,9 @@ pub enum FormationError {
     OldData { server: u64, data_dir: String },
     #[error(
         "the data in {data_dir} belongs to an ensemble of {members} servers: list them as server.N \
-         lines; only if the other servers are permanently lost, run `quorate recover` to continue \
-         with this server standalone"
+         lines, because this server may lack their acknowledged writes; to shrink the ensemble, \
+         first make the others observers; only if they are permanently lost, or this is a copy, run \
+         `quorate recover` to continue with this server standalone"
     )]
     NotListed { members: usize, data_dir: String },
     #[error("the ensemble refuses to let server {server} rejoin: {reason}")]

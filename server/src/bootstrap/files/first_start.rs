@@ -134,13 +134,21 @@ pub(crate) fn check_folders(config: &Settings) -> Result<(), FirstStartError> {
 ///
 /// Markers and data to migrate exist only on the operating system's disk.
 pub(crate) fn check_data(config: &Settings, is_real_disk: bool) -> Result<(), FirstStartError> {
-    let has_marker = || markers(config).any(|marker| permits(&marker, config));
-    if config.db_autocreate || is_real_disk && (has_marker() || has_data_to_migrate(config)) {
+    if config.db_autocreate || is_real_disk && (has_marker(config) || has_data_to_migrate(config)) {
         return Ok(());
     }
     Err(FirstStartError::NewTree {
         data_dir: config.data_dir.clone(),
     })
+}
+
+/// Returns true if an operator has declared that the ensemble is new, so that no absent voter can have its data.
+pub(crate) fn is_declared_new(config: &Settings, is_real_disk: bool) -> bool {
+    config.etcd.is_new_cluster || is_real_disk && has_marker(config)
+}
+
+fn has_marker(config: &Settings) -> bool {
+    markers(config).any(|marker| permits(&marker, config))
 }
 
 /// Checks that no WAL of etcd is left without its database, as when only the volume of `--wal-dir` is mounted.
@@ -168,7 +176,7 @@ pub(crate) fn end_permit(config: &Settings) -> Result<(), StorageError> {
     for marker in markers(config) {
         match remove(&marker) {
             Ok(()) => {}
-            // This configuration does not rely on the marker.
+            // This configuration permits a bootstrap without the marker, too.
             Err(error) if config.db_autocreate => {
                 tracing::warn!(file = %marker.display(), %error, "cannot remove the bootstrap marker; delete it");
             }

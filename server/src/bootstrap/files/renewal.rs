@@ -20,7 +20,6 @@ pub use self::legacy::Legacy;
 use self::successor::Successor;
 use super::used_zxids::first_unused;
 use crate::bootstrap::files::ledger::LedgerDir;
-use crate::bootstrap::rules::encounter::Descent;
 use crate::bootstrap::rules::origin;
 use crate::config::Member;
 use crate::raft::types::Membership;
@@ -95,16 +94,6 @@ impl Legacy {
     ///
     /// [`RenewError`].
     pub fn renew(self, data_dir: &mut DataDir, terms: &Terms<'_>) -> Result<Renewed, RenewError> {
-        self.renew_by(Descent::Recovery, data_dir, terms)
-    }
-
-    /// As [`Legacy::renew`]; `descent` decides whether the old ensemble is fenced.
-    pub(crate) fn renew_by(
-        self,
-        descent: Descent,
-        data_dir: &mut DataDir,
-        terms: &Terms<'_>,
-    ) -> Result<Renewed, RenewError> {
         self.refuse_damage(terms)?;
         let old = data_dir.identity().unwrap_or(self.identity);
         // Files are moved together with an identity, which tells a crash from a loss.
@@ -113,7 +102,7 @@ impl Legacy {
         let origin = data_dir.origin().and_then(origin::Origin::from_stored);
         let continued = data_dir.continued().with_origin(origin);
         let zxid_min = unused_in(data_dir, terms).max(self.first_above_exports(wall_ms));
-        let mut successor = Successor::new(
+        let successor = Successor::new(
             self.state,
             &self.members,
             old,
@@ -123,9 +112,6 @@ impl Legacy {
             terms,
         )
         .with_new_revisions(wall_ms, terms);
-        if descent == Descent::Fork {
-            successor.continued = continued.and_fork(old.cluster, successor.first_zxid.0);
-        }
         let (identity, first_zxid) = (successor.identity, successor.first_zxid);
         let aside = data_dir.replace(wall_ms, |next| successor.begin(next, terms).map(drop))?;
         if data_dir.why_unusable()?.is_some() {

@@ -19,7 +19,7 @@ use super::entry::enter_existing;
 use super::origin::{Conflict, Kind, Origin, Source};
 use crate::membership::rules::is_majority;
 
-/// Turns to wait for absent voters before an empty ensemble is founded: one of them may have data.
+/// Turns to wait for absent voters before a majority founds an empty ensemble on request: one of them may have data.
 const TURNS_FOR_ABSENT_DATA: u32 = 5;
 /// Turns that the owner of a ballot gets before it is outbid.
 const TURNS_FOR_OWNER: u32 = 2;
@@ -64,6 +64,10 @@ pub(crate) struct Undecided {
     pub(crate) source: Option<Source>,
     /// It may bootstrap an empty ensemble: `db.autocreate` is true, or it has the bootstrap marker.
     pub(crate) has_permit: bool,
+    /// An operator has declared the ensemble new, by the bootstrap marker or by etcd's state `new`. Only a majority of such
+    /// servers bootstraps an empty ensemble without the other voters.
+    #[serde(default)]
+    pub(crate) is_declared_new: bool,
     /// It has belonged to an ensemble, whose data it has lost or set aside.
     pub(crate) is_former_member: bool,
     /// An ensemble that release 0.2.0 or earlier has bootstrapped here, and that had no leader yet.
@@ -182,6 +186,8 @@ pub(crate) enum Obstacle {
     FormerMember { server: u64 },
     /// Too few voters are present that count.
     Voters { present: usize, needed: usize },
+    /// No operator has declared the ensemble new, and an absent voter may have its data.
+    AbsentVoters,
     /// Too few of the source's own members are present to have everything that it acknowledged.
     Sources { present: usize, of: usize },
     /// A minority holds the source, so an absent voter may hold newer data, or a record of its own.
@@ -456,7 +462,15 @@ impl<'a> Observation<'a> {
             if !self.own.has_permit {
                 return Err(Obstacle::Held);
             }
-            require_majority(promised.values().filter(|it| it.has_permit).count(), voters)?;
+            let permitted = || promised.values().filter(|it| it.has_permit);
+            let declared = permitted().filter(|it| it.is_declared_new).count();
+            if self.voters.iter().all(|it| promised.contains_key(it)) {
+                require_majority(permitted().count(), voters)?;
+            } else if self.own.is_declared_new {
+                require_majority(declared, voters)?;
+            } else if !is_majority(declared, voters) {
+                return Err(Obstacle::AbsentVoters);
+            }
             return Ok(Proposal::New(origin));
         }
         let newest = present.iter().filter(|(_, it)| is_newer(it, &origin));

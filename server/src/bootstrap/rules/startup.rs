@@ -41,7 +41,7 @@ pub(crate) enum Role {
     Unconfirmed,
     /// The log is an old copy from before the ensemble grew.
     RolledBack,
-    /// The lines contradict the log, which has other members.
+    /// The lines contradict the log, which has other voters. Their writes may be missing here, so the server does not start.
     NotListed,
 }
 
@@ -56,23 +56,6 @@ impl Startup {
             false if self.is_listed_alone && !self.is_reconfigured => Role::NotListed,
             false => Role::Member,
         }
-    }
-}
-
-/// What a server does whose data belong to a larger ensemble while its configuration names only itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LoneStart {
-    /// Serve a copy of the data as a standalone server, as ZooKeeper does. The old ensemble is not fenced.
-    Fork,
-    /// Do not start.
-    Refuse,
-}
-
-/// `is_bootstrap_explicit` is `db.autocreate=false`: then only a command begins an ensemble.
-pub(crate) fn lone_start(has_own_line: bool, is_bootstrap_explicit: bool) -> LoneStart {
-    match has_own_line && !is_bootstrap_explicit {
-        true => LoneStart::Fork,
-        false => LoneStart::Refuse,
     }
 }
 

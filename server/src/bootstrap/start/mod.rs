@@ -3,7 +3,6 @@
 //! A start opens the directories, finds or founds an ensemble if they belong to none, and compares the data with the peers'.
 //! Whenever the data have to be set aside, it begins again.
 
-mod alone;
 mod data;
 mod members;
 mod peer_side;
@@ -23,7 +22,6 @@ use crate::bootstrap::files::zookeeper::{self, WentOn, ZookeeperData};
 use crate::bootstrap::files::{Legacy, is_prepared};
 use crate::bootstrap::founder::{Local, Outcome, Seed};
 use crate::bootstrap::rules::origin::{Kind, Origin};
-use crate::bootstrap::rules::startup::{LoneStart, lone_start};
 use crate::config::Settings;
 use crate::membership::record::MemberRecord;
 use crate::membership::server_lines::is_loopback;
@@ -45,8 +43,6 @@ pub(crate) struct Start {
     /// With the [members](members::to_contact) that a server without data also contacts.
     config: Settings,
     links: Links,
-    /// It has just waited until no peer called.
-    is_quiet: bool,
     /// What peers report about the data that were compared last, with their ensemble's id.
     compared: Option<(Arc<Exchange>, u64)>,
 }
@@ -110,7 +106,6 @@ impl Start {
             compared: None,
             config,
             links,
-            is_quiet: false,
         }
     }
 
@@ -141,20 +136,17 @@ impl Start {
     }
 
     /// Deals with data that Raft has refused to run with, so that [`Start::prepare`] can be called again.
-    pub(crate) async fn resolve(&mut self, misfit: Misfit) -> Result<(), StartError> {
-        let config = &self.config;
-        let data_dir = config.data_dir.display().to_string();
-        let Misfit::NotListed { members } = misfit else {
-            return self.set_aside(&format!(
+    pub(crate) fn resolve(&mut self, misfit: Misfit) -> Result<(), StartError> {
+        let data_dir = self.config.data_dir.display().to_string();
+        match misfit {
+            Misfit::NotListed { members } => {
+                Err(FormationError::NotListed { members, data_dir }.into())
+            }
+            Misfit::OldCopy => self.set_aside(&format!(
                 "the data in {data_dir} is an old copy of this server's disk from when it was the only member, and any writes \
                  that it has accepted since the rollback remain only in the set-aside directory"
-            ));
-        };
-        if lone_start(config.this_member().is_some(), !config.db_autocreate) == LoneStart::Refuse {
-            return Err(FormationError::NotListed { members, data_dir }.into());
+            )),
         }
-        self.is_quiet = true;
-        alone::continue_alone(&self.environment, config, self.links.clone()).await
     }
 
     async fn open(&mut self) -> Result<Opened, StartError> {
@@ -200,7 +192,7 @@ impl Start {
     }
 
     async fn examine(&mut self, opened: &mut Opened) -> Result<(Data, Next), StartError> {
-        let (config, is_quiet) = (&self.config, std::mem::take(&mut self.is_quiet));
+        let config = &self.config;
         let own = opened.zookeeper.identity_beside(&opened.dir);
         let own = own.map(|_| Data::open(&opened.dir, config)).transpose()?;
         let went_on = own
@@ -209,7 +201,7 @@ impl Start {
         let data = match (own, went_on) {
             (Some(data), Some(went_on)) => return Ok((data, Next::GiveWay(went_on))),
             (Some(data), None) if !data.is_undecided(&opened.dir, config)? => {
-                opened.resume(&data, config, is_quiet).await?;
+                opened.resume(&data, config).await?;
                 data
             }
             (undecided, _) => match opened.agree(undecided, config).await? {
@@ -307,12 +299,7 @@ impl Start {
 
 impl Opened {
     /// Continues with the data of an ensemble.
-    async fn resume(
-        &self,
-        data: &Data,
-        config: &Settings,
-        is_quiet: bool,
-    ) -> Result<(), StartError> {
+    async fn resume(&self, data: &Data, config: &Settings) -> Result<(), StartError> {
         self.dir.check_server(config.server_id.into())?;
         let ledger = LedgerDir::of(&self.dir);
         let is_renewed = !data.has_had_leader() && data.began_alone();
@@ -322,7 +309,7 @@ impl Opened {
         ledger.remove()?;
         self.peer_side.publish_member(&self.dir, true);
         // Without its own line no server could connect to it.
-        let may_be_called = config.this_member().is_some() && !is_quiet;
+        let may_be_called = config.this_member().is_some();
         if may_be_called && is_renewed && self.dir.continued().has_other_servers() {
             let advice =
                 format!("whose data is about to become a separate ensemble: {TWO_ENSEMBLES}");

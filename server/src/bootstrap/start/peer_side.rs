@@ -188,6 +188,7 @@ impl PeerSide {
             clock,
             randomness,
             refusal: &refusal,
+            is_declared_new: &|| first_start::is_declared_new(config, is_real_disk),
             alone,
             opens_kv: config.etcd.address.is_some(),
             proposal: (

@@ -77,6 +77,7 @@ etcd.reconfigEnabled=true => requires reconfigEnabled=true
 etcd.listenUrls=http://127.0.0.2:7, http://localhost:8 => listeners: [EtcdListener { address: 127.0.0.2:7, tls: false }, EtcdListener { address: 127.0.0.1:8
 etcd.peerListenUrls=http://127.0.0.2:7, unix://a:1 => peer_listeners: [Tcp(127.0.0.2:7), Unix("a:1")]
 etcd.listenBeforeBootstrap=false => listens_before_bootstrap: false
+etcd.newCluster=true => is_new_cluster: true
 etcd.metricsUrls=https://127.0.0.1:7 => requires etcd.tls=true
 etcd.gatewayEnabled=false => gateway_enabled: false
 etcd.corsOrigins=https://a, * => cors_origins: ["https://a", "*"]

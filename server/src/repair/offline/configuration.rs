@@ -15,7 +15,6 @@ use super::Folders;
 use crate::backup::name::describe_unscheduled;
 use crate::bootstrap::files::Legacy;
 use crate::bootstrap::files::first_start::{check_data, check_folders, has_data};
-use crate::bootstrap::rules::startup::{LoneStart, lone_start};
 pub use crate::compat::configured::check_with;
 use crate::config::{Override, Settings};
 use crate::membership::MemberRules;
@@ -159,14 +158,10 @@ fn blocked_directories(config: &Settings) -> impl Iterator<Item = String> {
     })
 }
 
-/// The error of a server that lists only itself, has data of a larger ensemble, and may not run standalone with them.
+/// The error of a server that lists only itself, and has data of a larger ensemble.
 fn refused_lone_start(config: &Settings) -> Option<FormationError> {
     let rules = MemberRules::new(config);
-    let lone_start = lone_start(config.this_member().is_some(), !config.db_autocreate);
-    if lone_start == LoneStart::Fork
-        || config.members.len() > 1
-        || !DataDir::is_used(&config.data_dir)
-    {
+    if config.members.len() > 1 || !DataDir::is_used(&config.data_dir) {
         return None;
     }
     // Files that are in use or unreadable are reported by the check of the data.

@@ -13,24 +13,6 @@ use crate::peers::listener::BACKLOG;
 use crate::system::network::unix::{Acceptor, PEER_PREFIX, peer_socket};
 use crate::system::network::{Listener, Network, listen_everywhere};
 
-/// As [`bind`], but on all addresses if this server's line says "this machine", as others
-/// use another name for it.
-pub(crate) async fn bind_for_all(
-    network: &dyn Network,
-    config: &Settings,
-    given: &[ListenAddress],
-) -> Result<Vec<Acceptor>, StartError> {
-    let everywhere = Settings {
-        quorum_listen_on_all_ips: config.quorum_listen_on_all_ips
-            || given.is_empty() && config.this_member().is_some_and(says_this_machine),
-        ..config.clone()
-    };
-    match bind(network, &everywhere, given).await {
-        Ok(listeners) if !listeners.is_empty() => Ok(listeners),
-        _ => bind(network, config, given).await,
-    }
-}
-
 /// Opens the peer port at the `given` addresses, or else at those in this server's line, as far as they belong to this
 /// machine. No listeners without either.
 pub(crate) async fn bind(

@@ -33,6 +33,25 @@ fn the_data_of_one_server_are_kept_beside_two_blank_ones_until_it_is_told_to_go_
     all_serve(&mut ensemble, &["/before"]);
 }
 
+#[test]
+fn two_emptied_servers_wait_for_the_third_and_name_it() {
+    let mut ensemble = three_with("/before");
+    stop(&mut ensemble, &[1, 2, 3]);
+    lose_data(&mut ensemble, &[1, 2]);
+    spawn(&mut ensemble, &[1, 2]);
+    for id in [1, 2] {
+        wait_for_line(
+            &ensemble,
+            id,
+            &["and server 3 may have", "quorate bootstrap"],
+        );
+    }
+    serve_nobody(&ensemble, &[1, 2]);
+    recover(&ensemble, 3);
+    spawn(&mut ensemble, &[3]);
+    all_serve(&mut ensemble, &["/before"]);
+}
+
 /// It looks at one directory, and asks nobody.
 #[test]
 fn data_that_were_recovered_while_a_majority_runs_serve_nobody_until_that_is_stopped() {

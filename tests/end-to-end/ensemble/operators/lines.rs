@@ -1,7 +1,7 @@
 //! Members that come, go and are replaced as in ZooKeeper without reconfig: the `server.N` lines are changed,
 //! and one server is restarted after the other.
 
-use quorate_tests::client::{create_record, delete, set_acl};
+use quorate_tests::client::{create_record, set_acl};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::this_test::until;
 
@@ -10,7 +10,7 @@ use super::{
     three_with, write,
 };
 use crate::ensemble::load::Load;
-use crate::ensemble::members::{health, open, wait_for_members};
+use crate::ensemble::members::{open, wait_for_members};
 use crate::ensemble::scene::{ensemble, wait_for_line, wait_for_role};
 
 /// Restarts each of these, with the files as they are to be now, and waits until it serves before the next
@@ -71,19 +71,31 @@ fn servers_move_and_are_added_replaced_and_removed_by_rolling_restarts_and_no_cl
 #[test]
 fn three_servers_become_one_and_three_again_with_the_data_that_they_had() {
     let mut ensemble = three_with("/of-three");
-    stop(&mut ensemble, &[1, 3]);
+    // The others give up their votes first.
+    let mut lines = ensemble.member_lines(&[1, 2, 3]);
+    for line in &mut lines[1..] {
+        *line = line.replace("participant", "observer");
+    }
+    for id in [2, 3, 1] {
+        stop(&mut ensemble, &[id]);
+        ensemble.set_lines(id, Some(lines.clone()));
+        spawn(&mut ensemble, &[id]);
+        ensemble.wait_until_all_serve().unwrap();
+    }
+    for id in [2, 3] {
+        wait_for_role(&ensemble, id, Some("observer"));
+    }
+    write(&ensemble, 1, "/of-one-voter");
+    stop(&mut ensemble, &[2, 3, 1]);
     spawn_alone(&mut ensemble, 1);
-    // One that still runs counts on it: there would be two ensembles.
-    let runs = "running peer";
-    wait_for_line(&ensemble, 1, &[runs]);
-    serve_nobody(&ensemble, &[1]);
-    stop(&mut ensemble, &[2]);
     ensemble.wait_for_leader(&[1]).unwrap();
     are_one_ensemble(&ensemble, &[1], &["/of-three"]);
 
     // The one with data first, then two blank ones.
     stop(&mut ensemble, &[1]);
-    ensemble.set_lines(1, None);
+    for id in [1, 2, 3] {
+        ensemble.set_lines(id, None);
+    }
     lose_data(&mut ensemble, &[2, 3]);
     spawn(&mut ensemble, &[1, 2, 3]);
     all_serve(&mut ensemble, &["/of-three"]);
@@ -135,82 +147,51 @@ fn serve_alone(ensemble: &mut Ensemble, id: u64, path: &str) {
     write(ensemble, id, path);
 }
 
+/// That write leaves no znode with a new modification zxid.
 #[test]
-fn a_quorum_does_not_yield_to_a_server_that_is_standalone_by_its_configuration() {
+fn a_standalone_server_keeps_its_data_if_a_client_has_only_changed_an_acl() {
+    let mut ensemble = ensemble(3);
+    spawn_alone(&mut ensemble, 1);
+    ensemble.wait_for_leader(&[1]).unwrap();
+    let same_acl = set_acl("/", create_record("/", b"", 0).acl);
+    assert_eq!(open(&ensemble, 1).ask(&same_acl).code(), 0);
+    stop(&mut ensemble, &[1]);
+
+    ensemble.bootstrap(&[2, 3]).unwrap();
+    spawn(&mut ensemble, &[2, 3]);
+    ensemble.wait_for_leader(&[2, 3]).unwrap();
+    write(&ensemble, 2, "/of-two");
+    ensemble.set_lines(1, None);
+    spawn(&mut ensemble, &[1]);
+    // Only a server that keeps its data reports this, after it has compared them.
+    let waits = "a membership change is waiting";
+    wait_for_line(&ensemble, 1, &[waits, "server 2 has data of ensemble"]);
+    serve_nobody(&ensemble, &[1]);
+    assert!(!ensemble.log(1).contains("yielding to"));
+}
+
+#[test]
+fn a_member_that_lists_only_itself_starts_only_with_its_lines_or_after_recover() {
     let mut ensemble = three_with("/before");
-    stop(&mut ensemble, &[1, 2, 3]);
-    serve_alone(&mut ensemble, 3, "/of-one");
-    // At startup they ask server 3, which is in use and has data of their ensemble.
-    spawn(&mut ensemble, &[1, 2]);
-    let leader = ensemble.wait_for_leader(&[1, 2]).unwrap();
-    wait_for_line(&ensemble, leader, &["server 3", "data of ensemble"]);
-    are_one_ensemble(&ensemble, &[1, 2], &["/before"]);
-    assert!(!has(&ensemble, 1, "/of-one"));
-    let (code, said) = health(&ensemble);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("separate ensembles"), "{said}");
-}
-
-/// Neither write leaves a znode with a new modification zxid.
-#[test]
-fn a_standalone_server_keeps_its_data_if_a_client_has_only_deleted_or_changed_an_acl() {
-    let same_acl = set_acl("/before", create_record("/before", b"", 0).acl);
-    for request in [delete("/before", -1), same_acl] {
-        let mut ensemble = three_with("/before");
-        stop(&mut ensemble, &[1, 2, 3]);
-        spawn_alone(&mut ensemble, 1);
-        ensemble.wait_for_leader(&[1]).unwrap();
-        assert_eq!(open(&ensemble, 1).ask(&request).code(), 0);
-        stop(&mut ensemble, &[1]);
-
-        spawn(&mut ensemble, &[2, 3]);
-        ensemble.wait_for_leader(&[2, 3]).unwrap();
-        ensemble.set_lines(1, None);
-        spawn(&mut ensemble, &[1]);
-        // Only a server that keeps its data reports this, after it has compared them.
-        wait_for_line(
-            &ensemble,
-            1,
-            &[
-                "a membership change is waiting",
-                "server 2 has data of ensemble",
-            ],
-        );
-        serve_nobody(&ensemble, &[1]);
-        assert!(!ensemble.log(1).contains("yielding to"), "{request:?}");
-    }
-}
-
-#[test]
-fn with_explicit_bootstrap_only_recover_makes_a_server_standalone() {
-    let mut ensemble = three_with("/of-three");
-    stop(&mut ensemble, &[1, 2, 3]);
-    ensemble.set("db.autocreate", "false");
+    stop(&mut ensemble, &[1]);
+    write(&ensemble, 2, "/since");
+    stop(&mut ensemble, &[2, 3]);
     spawn_alone(&mut ensemble, 1);
     assert_eq!(ensemble.wait_exit(1).unwrap().code(), Some(3));
-    assert!(!ensemble.quorate(1, "check", &[]).unwrap().success);
     wait_for_line(&ensemble, 1, &["quorate recover"]);
+    assert!(!ensemble.quorate(1, "check", &[]).unwrap().success);
+
+    ensemble.set_lines(1, None);
+    spawn(&mut ensemble, &[1, 2, 3]);
+    all_serve(&mut ensemble, &["/before", "/since"]);
+
+    stop(&mut ensemble, &[1, 2, 3]);
+    ensemble.set_lines(1, Some(ensemble.member_lines(&[1])));
+    ensemble.write_config(1).unwrap();
     recover(&ensemble, 1);
     assert!(ensemble.quorate(1, "check", &[]).unwrap().success);
     serve_alone(&mut ensemble, 1, "/of-one");
-    assert!(has(&ensemble, 1, "/of-three"));
-}
-
-/// Its file named it alone by mistake, for a moment.
-#[test]
-fn a_server_that_was_alone_for_a_moment_gives_way_to_the_others_which_go_on() {
-    let mut ensemble = three_with("/before");
-    stop(&mut ensemble, &[1, 2, 3]);
-    spawn_alone(&mut ensemble, 1);
-    ensemble.wait_for_leader(&[1]).unwrap();
-    stop(&mut ensemble, &[1]);
-
-    ensemble.set_lines(1, None);
-    spawn(&mut ensemble, &[2, 3]);
-    ensemble.wait_for_leader(&[2, 3]).unwrap();
-    write(&ensemble, 3, "/since");
-    spawn(&mut ensemble, &[1]);
-    all_serve(&mut ensemble, &["/before", "/since"]);
+    assert!(has(&ensemble, 1, "/since"));
 }
 
 /// Nobody has given it a line of its own first, so it listens for no other server.
@@ -251,6 +232,7 @@ fn companions_that_founded_an_ensemble_of_their_own_give_way_to_the_server_with_
     let mut ensemble = ensemble(3);
     serve_alone(&mut ensemble, 1, "/of-one");
     stop(&mut ensemble, &[1]);
+    ensemble.bootstrap(&[2, 3]).unwrap();
     spawn(&mut ensemble, &[2, 3]);
     ensemble.wait_for_leader(&[2, 3]).unwrap();
     ensemble.set_lines(1, None);

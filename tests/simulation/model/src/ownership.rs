@@ -5,7 +5,6 @@
 use stateright::{Model, Property};
 
 use crate::bootstrap::encounter::{Contact, Descent, History, Party, Verdict, judge};
-use crate::bootstrap::startup::{LoneStart, lone_start};
 use crate::log::Set;
 use crate::search::{Explained, Invariant, Revert};
 
@@ -93,7 +92,7 @@ pub(crate) enum Action {
     LoseDisk {
         server: usize,
     },
-    /// The server restarts with only its own `server.N` line.
+    /// A server of release 0.5 or earlier restarts with only its own `server.N` line.
     StartAlone {
         server: usize,
     },
@@ -363,15 +362,13 @@ impl Model for Deployment {
         if is_explicit && may_command && !state.select(|it| it.data().is_none()).is_empty() {
             actions.push(Action::Mark);
         }
-        // The servers with data may be unreachable.
+        // The servers with data may be unreachable. Without markers, this is etcd's rule.
         let majorities = willing
             .subsets()
             .filter(|it| may_begin && it.len() >= MAJORITY);
         actions.extend(majorities.map(|founders| Action::Bootstrap { founders }));
-        let lone_start = lone_start(
-            true,
-            is_explicit && !self.reverts(Revert::LoneStartIgnoresBootstrap),
-        );
+        // Only earlier releases fork, but their forks still meet the ensembles that they have left.
+        let may_fork = !is_explicit || self.reverts(Revert::LoneStartIgnoresBootstrap);
         for server in 0..SERVERS {
             let Some(data) = state.servers[server].data() else {
                 let serving = (0..state.ensembles.len()).filter(|it| state.has_quorum(*it));
@@ -384,10 +381,7 @@ impl Model for Deployment {
             if may_begin && may_command {
                 actions.push(Action::Recover { server });
             }
-            if may_begin
-                && lone_start == LoneStart::Fork
-                && state.ensembles[data.ensemble].quorum > 1
-            {
+            if may_begin && may_fork && state.ensembles[data.ensemble].quorum > 1 {
                 actions.push(Action::StartAlone { server });
             }
             if state.servers[server] == Server::Running(data) {

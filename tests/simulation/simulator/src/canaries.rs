@@ -19,7 +19,7 @@ use quorate_canaries::{Canary, HAS_SITES, plant};
 use quorate_checker::{Figure, Progress, Promise};
 use quorate_sim::gray;
 use quorate_sim::operators::Beginning::{
-    Bootstrap, EtcdBootstrap, FromZooKeeperAgain, One, Three, ThreeAlone,
+    EtcdBootstrap, FromZooKeeperAgain, Marker, One, Three, ThreeAlone,
 };
 use quorate_sim::operators::{self, Act, Beginning, Kin};
 use quorate_sim::plan::{FaultClass, Plan, SERVICES};
@@ -276,7 +276,7 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::GivenUpGoOn, life(Three, &[Act::Shrink])),
         (C::EmptyDiskVotes, life(Three, &Act::MEMBERSHIP)),
         (C::VotesCountById, life(Three, &Act::MEMBERSHIP)),
-        (C::StandaloneFencesMajority, life(Three, &Act::MEMBERSHIP)),
+        (C::MajorityBootstraps, life(One, &[Act::GrowWhileDown])),
         (C::DeletesAreNoUse, life(Three, &Act::MEMBERSHIP)),
         (C::StageKeptOnResume, life(Three, &Act::MEMBERSHIP)),
         (
@@ -294,7 +294,7 @@ const PLANTED: &[(Canary, Weather)] = {
         ),
         (
             C::StrangerHoldsUpBootstrap,
-            W::Brief(Bootstrap, &[], Some(Kin::Unrelated)),
+            W::Brief(Marker, &[], Some(Kin::Unrelated)),
         ),
         (
             C::JoinerNeverVotesEarly,
@@ -309,7 +309,20 @@ const PLANTED: &[(Canary, Weather)] = {
 
 /// Mutations whose effect a second guard prevents, each with that guard. They are tried on a few seeds, and are reported
 /// as masked, not as detected, unless one of those seeds shows them.
-const MASKED: [(Canary, &str); 0] = [];
+const MASKED: [(Canary, &str); 3] = [
+    (
+        Canary::AloneWhateverTheLines,
+        "an automatic bootstrap needs every voter",
+    ),
+    (
+        Canary::AloneWithoutListening,
+        "a member that lists only itself does not start",
+    ),
+    (
+        Canary::DeletesAreNoUse,
+        "a member that lists only itself does not start",
+    ),
+];
 const MASKED_SEEDS: u64 = 20;
 
 fn masking_guard(canary: Canary) -> Option<&'static str> {

@@ -12,14 +12,23 @@ fn empty(server: u64) -> Undecided {
             ..Ledger::default()
         },
         has_permit: true,
+        is_declared_new: true,
         ..Undecided::default()
+    }
+}
+
+/// With `db.autocreate=true`, and without the marker.
+fn automatic(server: u64) -> Undecided {
+    Undecided {
+        is_declared_new: false,
+        ..empty(server)
     }
 }
 
 fn strict(server: u64) -> Undecided {
     Undecided {
         has_permit: false,
-        ..empty(server)
+        ..automatic(server)
     }
 }
 
@@ -140,6 +149,19 @@ fn a_majority_with_permits_founds_an_empty_ensemble_of_all_voters() {
     });
     assert_eq!(run(&mut [empty(1)]), too_few);
     assert_eq!(run(&mut [empty(1), strict(2), strict(3)]), too_few);
+}
+
+#[test]
+fn an_automatic_bootstrap_needs_every_voter_until_its_record_is_accepted() {
+    let waits = Err(Obstacle::AbsentVoters);
+    assert_eq!(run(&mut [automatic(1), automatic(2)]), waits);
+    assert_eq!(run(&mut [automatic(1), empty(2)]), waits, "one marker");
+    assert_eq!(run(&mut [automatic(1), automatic(2), empty(4)]), waits);
+    run(&mut [automatic(1), strict(2), automatic(3)]).unwrap();
+    let mut all = [1, 2, 3].map(automatic);
+    let record = run(&mut all).unwrap();
+    assert_eq!(record.founders.len(), 3);
+    assert_eq!(run(&mut [all[0].clone(), automatic(3)]), Ok(record));
 }
 
 #[test]

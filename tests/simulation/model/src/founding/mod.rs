@@ -84,6 +84,8 @@ pub(crate) struct Bounds {
     pub(crate) seeds: Vec<Seed>,
     /// With `db.autocreate=false`, the servers that have the bootstrap marker.
     pub(crate) markers: Option<Set>,
+    /// Permits come only from `db.autocreate=true`. Otherwise they are markers, or etcd's state `new`.
+    pub(crate) is_automatic: bool,
     pub(crate) growth: Option<Growth>,
     /// The servers that begin ballots, at any moment. In a fair run every server does.
     pub(crate) proposers: Set,

@@ -307,6 +307,7 @@ impl Founding {
             },
             source: source.map(|it| self.as_reported(it, observer)),
             has_permit: applicant.has_permit,
+            is_declared_new: applicant.has_permit && !self.bounds.is_automatic,
             is_former_member: applicant.is_former_member,
             provisional: applicant.provisional.map(u64::from),
             joining: None,

@@ -48,7 +48,8 @@ impl Founding {
         let Some(source) = holders.iter().find_map(|id| self.source(id)) else {
             let is_permitted =
                 |it: &Directory| it.is_original && it.applicant().is_some_and(|it| it.has_permit);
-            return is_majority(state.select(connected, is_permitted).len(), servers);
+            return is_majority(state.select(connected, is_permitted).len(), servers)
+                && (!self.bounds.is_automatic || connected == self.all());
         };
         let holders = state.select(holders, |it| it.is_original).len();
         is_majority(holders, source.voters)

@@ -51,11 +51,12 @@ fn recovered(id: u64) -> Seed {
     Seed::Source(Source::complete(Kind::Directory, id, 1))
 }
 
-/// Three servers with `db.autocreate=true`. Any of them begins ballots, and responses can be outdated.
+/// Three servers in etcd's state `new`. Any of them begins ballots, and responses can be outdated.
 fn three(seeds: [Seed; 3]) -> Bounds {
     Bounds {
         seeds: seeds.to_vec(),
         markers: None,
+        is_automatic: false,
         growth: None,
         proposers: ids(THREE),
         ballots: 2,
@@ -70,7 +71,7 @@ fn three(seeds: [Seed; 3]) -> Bounds {
     }
 }
 
-/// Five servers with `db.autocreate=true`, whose responses are current.
+/// Five servers in etcd's state `new`, whose responses are current.
 fn five(seeds: [Seed; 5], proposers: &[usize], twins: &[usize]) -> Bounds {
     Bounds {
         seeds: seeds.to_vec(),
@@ -86,6 +87,14 @@ impl Bounds {
     fn explicit(self, markers: &[usize]) -> Self {
         Self {
             markers: Some(ids(markers)),
+            ..self
+        }
+    }
+
+    /// `db.autocreate=true`, without markers.
+    fn automatic(self) -> Self {
+        Self {
+            is_automatic: true,
             ..self
         }
     }
@@ -206,8 +215,17 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             .called("small/founding/two-backups")
             .except(&[FoundingFinishes]),
         three([recovered(1), EMPTY, EMPTY]).called("small/founding/recovery"),
+        empty().automatic().called("small/founding/autocreate"),
+        empty()
+            .automatic()
+            .current()
+            .losing(THREE)
+            .called("small/founding/autocreate-lost-disk"),
         growth(Growth::Lines)
-            .called("small/founding/growth-autocreate")
+            .automatic()
+            .called("small/founding/growth-autocreate"),
+        growth(Growth::Lines)
+            .called("small/founding/growth-state-new")
             .except(&[FoundingFinishes]),
         growth(Growth::Lines)
             .explicit(&[])
@@ -228,13 +246,13 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             .losing(THREE)
             .current()
             .only_if(Condition::Named)
-            .called("large/founding/autocreate-named-disk"),
+            .called("large/founding/state-new-named-disk"),
         empty()
             .losing(THREE)
             .current()
             .only_if(Condition::Witnessed)
             .when(Timing::Installed)
-            .called("large/founding/autocreate-witnessed-disk"),
+            .called("large/founding/state-new-witnessed-disk"),
         takeover()
             .losing(THREE)
             .called("large/founding/etcd-lost-disk"),
@@ -363,12 +381,12 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         empty()
             .current()
             .losing(THREE)
-            .called("limit/autocreate-second-ensemble")
+            .called("limit/state-new-second-ensemble")
             .breaks(OneHistory),
         empty()
             .current()
             .losing(THREE)
-            .called("limit/autocreate-unnamed-seat")
+            .called("limit/state-new-unnamed-seat")
             .breaks(LeaderCompleteness),
         marked()
             .current()
@@ -389,7 +407,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             .called("limit/provisional-elected")
             .breaks(FoundingFinishes),
         growth(Growth::Lines)
-            .called("limit/growth-autocreate")
+            .called("limit/growth-state-new")
             .breaks(FoundingFinishes),
     ]
 }

@@ -130,7 +130,7 @@ impl Act {
             | Self::ReturnRemoved => true,
             Self::OriginalLines => habits.reconfig_enabled,
             Self::MemberAdd | Self::MemberRemove | Self::MemberReplace => habits.has_etcd_flags,
-            // These expect a server to bootstrap or to continue standalone without a command.
+            // These expect empty servers to bootstrap without a command, or were drawn only for such servers.
             Self::GrowWhileDown
             | Self::Shrink
             | Self::LoseMajority
@@ -417,8 +417,7 @@ impl Operator {
         self.roll_these(&observers, false).await;
     }
 
-    /// Two blank servers start before the one that has data. As long as no client has used what they found,
-    /// it gives way to these data; otherwise people decide, and these keep what was written last.
+    /// Two blank servers start before the one that has data, and must wait for it.
     async fn grow_while_down(&mut self) {
         self.trouble_ms = 0;
         let (first, observers) = self.one_voter();
@@ -428,21 +427,11 @@ impl Operator {
             self.tell_clients();
         }
         self.start_all(&new).await;
-        self.until(PATIENCE, |it| it.serve(&new)).await;
-        self.pause(10).await;
-        self.start_all(&[first]).await;
-        self.wait(PATIENCE).await;
-        if self.serve(&new) && !self.serve([&first]) {
-            self.note(&format!(
-                "the data of {} are not kept",
-                self.machines[first].name
-            ));
-            self.stop(first).await;
-            let (left, kept) = (self.machines[first].disk_id, self.machines[new[0]].disk_id);
-            self.books.leave_behind(left, kept);
-            self.wipe(first);
-            self.start(first);
+        if self.until(PATIENCE, |it| it.serve(&new)).await {
+            self.violation("empty servers serve while the one with data is down".to_owned());
         }
+        self.start_all(&[first]).await;
+        self.until(PATIENCE, |it| it.serve(&new)).await;
         self.tell_clients();
         self.roll_these(&observers, false).await;
     }
@@ -479,9 +468,10 @@ impl Operator {
             self.stop_members().await;
             self.books.go_on_from(self.machines[left].disk_id);
         }
-        let is_recovered = has_data(self, left) && self.random.random_bool(0.5);
-        if is_recovered {
-            self.recover(left);
+        let is_recovered = has_data(self, left);
+        match is_recovered {
+            true => self.recover(left),
+            false => self.wipe(left),
         }
         self.go_on_alone(left).await;
         // Nobody finds one that calls itself localhost: it warns of that.
@@ -682,18 +672,17 @@ impl Operator {
         let wipe_all = |it: &mut Self| lost.iter().for_each(|machine| it.wipe(*machine));
         wipe_all(self);
         if self.random.random_bool(0.6) {
-            let mut all = self.shuffled();
-            put_first(&mut all, left);
+            let all = self.shuffled();
             self.start_all(&all).await;
             self.pause(30).await;
             self.stop_these(&all).await;
             wipe_all(self);
         }
         self.books.go_on_from(self.machines[left].disk_id);
+        self.recover(left);
         if self.random.random_bool(0.4) {
             self.go_on_alone(left).await;
         } else {
-            self.recover(left);
             let mut others: Vec<usize> = lost[1..].to_vec();
             others.shuffle(&mut self.random);
             others.insert(0, left);
@@ -768,25 +757,24 @@ impl Operator {
         self.start(machine);
     }
 
-    /// The data are not wanted any more. One server is forgotten, and comes back later.
+    /// The data are not wanted any more, and all servers are emptied. One old disk may come back later.
     async fn begin_again(&mut self) {
         self.retired.clear();
         self.stop_members().await;
         let disks = self.disks();
         self.books.destroy(&disks, &disks);
-        let (forgotten, others) = self.one_voter();
-        for machine in &others {
+        let (returning, others) = self.one_voter();
+        let (old_files, all) = (self.copy(returning), self.shuffled());
+        for machine in &all {
             self.wipe(*machine);
         }
         // Zxids after a `recover` are ahead of the clock for a moment, and clients have seen them.
         self.wait(Duration::from_secs(60)).await;
-        if self.random.random_bool(0.5) {
-            self.start_all(&others).await;
-            self.come_back(forgotten, &others).await;
-        } else {
-            self.wipe(forgotten);
-            let all = self.shuffled();
-            self.start_all(&all).await;
+        self.start_all(&all).await;
+        if self.random.random_bool(0.5) && self.is_safe().await {
+            self.lose_disk(returning).await;
+            self.put_back(returning, &old_files);
+            self.come_back(returning, &others).await;
         }
     }
 
@@ -892,12 +880,5 @@ impl Operator {
             let read = self.machines[*it].read.lines.iter();
             read.map(|(id, line)| (*id, line.observes)).eq(meant())
         })
-    }
-}
-
-/// The one with data: if it is down for long, a majority of blank ones begins anew, as the manual says.
-pub(super) fn put_first(order: &mut [usize], machine: usize) {
-    if let Some(place) = order.iter().position(|it| *it == machine) {
-        order[..=place].rotate_right(1);
     }
 }

@@ -115,7 +115,8 @@ impl Operator {
         self.employ(0, 4);
         let mut source = None;
         let needs = match beginning {
-            B::One | B::Three | B::ThreeAlone | B::Bootstrap | B::Marker | B::EtcdBootstrap => {
+            B::One | B::Three | B::ThreeAlone | B::Bootstrap => Needs::All { holder: all[0] },
+            B::Marker | B::EtcdBootstrap => {
                 self.write_markers();
                 Needs::Majority
             }

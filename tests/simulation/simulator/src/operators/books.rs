@@ -191,11 +191,6 @@ impl Books {
         self.inner.lock().trials.push(disk);
     }
 
-    /// A disk that was tried out belongs to the ensemble again.
-    pub fn end_trial(&self, disk: DiskId) {
-        self.inner.lock().trials.retain(|it| *it != disk);
-    }
-
     /// Returns true if a replica had this state at its zxid.
     pub fn has_seen(&self, state: &State) -> bool {
         self.inner
@@ -247,13 +242,6 @@ impl Books {
         let mut inner = self.inner.lock();
         let kept = inner.history_of(disk);
         inner.give_up(|entry| !kept[entry]);
-    }
-
-    /// The operator does without what only the one disk holds, and not the other.
-    pub fn leave_behind(&self, left: DiskId, kept: DiskId) {
-        let mut inner = self.inner.lock();
-        let (left, kept) = (inner.history_of(left), inner.history_of(kept));
-        inner.give_up(|entry| left[entry] && !kept[entry]);
     }
 
     /// Acknowledged writes of clients of these sites whose effect has to be visible. That excludes earlier

@@ -1,5 +1,5 @@
 //! Membership changes that overlap with failures: servers that miss a change and return, disks that are lost
-//! meanwhile, changes that are interrupted, and a server that goes standalone behind a partition.
+//! meanwhile, changes that are interrupted, and a server that lists only itself behind a partition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -192,65 +192,29 @@ impl Operator {
         if !self.is_safe().await || !self.has_converged() || !self.all_have_the_lines() {
             return false;
         }
-        let path = format!("/before-{}", self.now_ms());
-        if !self.write_once(0, Change::Create, &path, 0).await {
-            return false;
-        }
-        self.wait(SETTLED).await;
         let (lone, others) = self.one_voter();
         let id = self.id_of(lone).unwrap_or_default();
-        let (own, disk) = (BTreeMap::from([(id, lone)]), self.machines[lone].disk_id);
         let mut majority = self.members.clone();
         majority.remove(&id);
         self.tell(0, &majority);
         self.stop(lone).await;
         self.pause(5).await;
         self.cut_off(lone);
-        self.books.try_out(disk);
-        let lines = self.lines_of(&own);
+        let lines = self.lines_of(&BTreeMap::from([(id, lone)]));
         self.machines[lone].write_file(id, &lines);
         self.start(lone);
-        let is_standalone = self.until(PATIENCE, |it| it.serve([&lone])).await;
-        let change = Change::ALL.get(self.random.random_range(0..=Change::ALL.len()));
-        let mut is_written = false;
-        if let Some(change) = change.filter(|_| is_standalone) {
-            let site = self.new_connect_string(&own);
-            let path = match change {
-                Change::Create => format!("{path}-standalone"),
-                Change::SetAcl | Change::Delete => path,
-            };
-            is_written = self.write_once(site, *change, &path, 0).await;
+        let name = self.machines[lone].name.clone();
+        if self.until(OBSERVATION, |it| it.serve([&lone])).await {
+            self.violation(format!("{name} serves without its ensemble"));
         }
         self.until(PATIENCE, |it| it.serve(&others)).await;
         self.end_trouble();
         self.note("the partition heals");
         self.expect_undisturbed(&others, lone).await;
         self.roll_these(&[lone], false).await;
-        let within = match is_written {
-            true => OBSERVATION,
-            false => RECOVERY,
-        };
-        let has_rejoined = |it: &Self| {
-            it.serve([&lone]) && it.machines[lone].ensemble() == it.machines[others[0]].ensemble()
-        };
-        let name = self.machines[lone].name.clone();
-        match (self.until(within, has_rejoined).await, is_written) {
-            (true, true) => self.violation(format!(
-                "{name} has rejoined and discarded an acknowledged write ({change:?})"
-            )),
-            (false, false) => self.violation(format!(
-                "{name} does not rejoin, although no client has written to it"
-            )),
-            (true, false) => {}
-            (false, true) => {
-                self.stop(lone).await;
-                self.books
-                    .leave_behind(disk, self.machines[others[0]].disk_id);
-                self.wipe(lone);
-                self.start(lone);
-            }
+        if !self.until(RECOVERY, |it| it.serve([&lone])).await {
+            self.violation(format!("{name} does not rejoin with corrected lines"));
         }
-        self.books.end_trial(disk);
         self.tell_clients();
         true
     }

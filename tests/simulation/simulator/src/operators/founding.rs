@@ -14,7 +14,6 @@ use rand::rngs::SmallRng;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::acts::put_first;
 use super::machine::Machine;
 use super::operator::Operator;
 use super::sources::Source;
@@ -63,7 +62,7 @@ pub(super) enum Needs {
     MajorityWith {
         holder: usize,
     },
-    /// All voters, of which one has data.
+    /// All voters, because at most one has data and no operator has declared the ensemble new.
     All {
         holder: usize,
     },
@@ -158,16 +157,11 @@ impl Operator {
     pub(super) async fn found(&mut self, plan: &Founding, needs: Needs, source: Option<&Source>) {
         self.note(&format!("-- the founding, which needs {needs:?}"));
         self.tell_clients();
-        let (mut order, mut armed) = (self.shuffled(), plan.faults.clone());
+        let (order, mut armed) = (self.shuffled(), plan.faults.clone());
         let holder = match needs {
             Needs::Majority => None,
             Needs::MajorityWith { holder } | Needs::All { holder } => Some(holder),
         };
-        // With `db.autocreate=true`, an empty majority bootstraps if it does not hear from the holder for five seconds.
-        if let Some(holder) = holder.filter(|_| self.habits.autocreate) {
-            put_first(&mut order, holder);
-            armed.retain(|(_, fault)| fault.is_brief());
-        }
         let mut down = Vec::new();
         if plan.has_latecomers && !matches!(needs, Needs::All { .. }) {
             let last = order.iter().rev().filter(|it| Some(**it) != holder);

@@ -69,6 +69,7 @@ pub(super) fn launch(machine: &Machine) -> (Vec<(&'static str, String)>, PathBuf
     let is_new = !is_used && !machine.is_added && !quorate_etcd_files::is_data_dir(&data_dir);
     let mut settings = Vec::from(DEFAULTS.map(|(key, value)| (key, value.to_owned())));
     settings.push(("db.autocreate", is_new.to_string()));
+    settings.push(("etcd.newCluster", is_new.to_string()));
     settings.push(("etcd.name", machine.name.clone()));
     settings.extend(lines.into_iter().map(|line| ("quorate.server", line)));
     (settings, saved)

@@ -258,7 +258,7 @@ impl Operator {
     }
 
     /// A site without clients.
-    pub(super) fn new_connect_string(&mut self, members: &BTreeMap<u8, usize>) -> usize {
+    fn new_connect_string(&mut self, members: &BTreeMap<u8, usize>) -> usize {
         let site = self.strings.len();
         self.strings.push(watch::Sender::default());
         self.tell(site, members);

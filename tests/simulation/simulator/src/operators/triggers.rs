@@ -107,14 +107,6 @@ impl Fault {
         Self::PowerCutOfSubject,
         Self::PowerCutOfAll,
     ];
-
-    /// Returns true if the fault keeps no server away for longer than a restart takes.
-    pub(super) fn is_brief(self) -> bool {
-        matches!(
-            self,
-            Self::KillSubject | Self::PowerCutOfSubject | Self::PowerCutOfAll
-        )
-    }
 }
 
 /// A fault that waits for its moment.

@@ -111,6 +111,7 @@ fn a_new_ensemble_has_its_features_although_a_member_has_never_started() {
         let network = SimNetwork::new(1, weather, trace.clone());
         let delivering = tokio::spawn(network.clone().run());
         let mut ensemble = Ensemble::new(1, calm::settings(3), network, trace);
+        ensemble.keys = vec![("etcd.newCluster", "true".to_owned())];
         ensemble.start(1);
         ensemble.start(2);
         drop(session_at(&ensemble.network, 1).await);

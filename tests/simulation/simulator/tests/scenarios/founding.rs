@@ -75,7 +75,7 @@ fn emptied_members_with_their_original_flags_found_no_second_ensemble() {
 
 #[test]
 fn strangers_that_answer_for_late_voters_and_call_do_not_keep_a_majority_from_founding() {
-    let mut plan = plan(1, Beginning::Bootstrap);
+    let mut plan = plan(1, Beginning::Marker);
     plan.neighbours = Some(Kin::Unrelated);
     (plan.founding.servers, plan.founding.has_latecomers) = (3, true);
     let met = survive(plan).seen.strangers;

@@ -63,6 +63,8 @@ fn survive(seed: u64, act: Act) -> Seen {
     plan.habits.snapshot_entries = 1_000_000;
     plan.habits.has_etcd = false;
     plan.begin_with(Beginning::Three);
+    plan.habits.reconfig_enabled &=
+        ![Act::Shrink, Act::LoseMajority, Act::BeginAgain].contains(&act);
     let verdict = run_plan(plan);
     assert_eq!(verdict.violations, Vec::<String>::new(), "seed {seed}");
     assert_eq!(verdict.seen.acts.get(&act), Some(&1), "seed {seed}");
@@ -92,8 +94,15 @@ fn a_removal_during_a_joint_configuration_converges() {
 }
 
 #[test]
-fn the_majority_keeps_serving_beside_a_server_that_went_standalone() {
+fn a_partitioned_member_that_lists_only_itself_does_not_serve_and_rejoins() {
     survive(1, Act::StandaloneBehindPartition);
+}
+
+#[test]
+fn an_ensemble_survives_the_acts_that_empty_or_drop_most_of_its_servers() {
+    for act in [Act::Shrink, Act::LoseMajority, Act::BeginAgain] {
+        (1..=2).for_each(|seed| drop(survive(seed, act)));
+    }
 }
 
 #[test]
