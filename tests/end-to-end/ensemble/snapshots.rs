@@ -139,6 +139,7 @@ fn replace_snapshots(ensemble: &Ensemble) {
 /// Three servers that take frequent snapshots, and prefer server 1 as their leader.
 fn led_by_the_first() -> Ensemble {
     ensemble(3)
+        .with(CUTS_LOG.0, CUTS_LOG.1)
         .with("quorate.leaderPriority", "1:2")
         .with("quorate.heartbeatMs", "200")
         .with("snapCount", "100")
@@ -199,10 +200,14 @@ fn a_leader_that_freezes_while_it_sends_a_snapshot_does_not_stop_the_others() {
 }
 
 #[test]
+#[ignore = "CI tier: needs strace"]
 fn a_follower_needs_one_snapshot_although_the_leader_takes_several_during_the_transfer() {
     let mut ensemble = frozen_in_transfer();
-    replace_snapshots(&ensemble);
+    // The transfer then lasts as long as the test wants, because the follower reports that it is busy.
+    let hang = ensemble.spoil_syncs(3, "delay_enter=600000000").unwrap();
     ensemble.thaw(3).unwrap();
+    replace_snapshots(&ensemble);
+    drop(hang);
     ensemble.wait_until_all_serve().unwrap();
     assert_eq!(installed(&ensemble), 1, "{}", ensemble.log(3));
 }

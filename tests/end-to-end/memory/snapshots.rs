@@ -7,6 +7,8 @@ use quorate_tests::client::{
 };
 use quorate_tests::disk::SmallDisk;
 use quorate_tests::this_test::{assert_has, until};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use super::contained::{Contained, LIMIT_BYTES, REFUSED, commit, flood};
 use super::*;
@@ -156,7 +158,9 @@ fn overwrites_never_fill_a_small_disk_and_all_snapshots_are_retained() {
         .set_data_dir(1, &disk.folder().join("data"))
         .unwrap();
     let scene = Scene::new(ensemble);
-    let (mut session, value) = (scene.session(), vec![1; 100_000]);
+    let (mut session, mut value) = (scene.session(), vec![0; 100_000]);
+    // Snapshots are compressed, so a constant value would take no space in them.
+    StdRng::seed_from_u64(1).fill(&mut value[..]);
     session.ask(&create("/a", b"", PERSISTENT));
     for _ in 0..1_500 {
         assert_eq!(session.ask(&set_data("/a", &value, -1)).code(), 0);
