@@ -4,10 +4,11 @@ A driver's work reports the stop signal and then waits, so a scenario decides ho
 """
 
 import queue
+import signal
 import time
 
 from holders import IMPLEMENTATIONS, LIBRARIES, Overlap
-from proxy import CREATE, LIST, MULTI, PING, SYNC
+from proxy import LIST, MULTI, PING, SYNC
 from servers import LIMIT_S, wait_until
 
 # For scenarios that wait for a deadline. All others use 40 s, and expect the signal before any deadline could send it.
@@ -27,8 +28,8 @@ every = cell_for(IMPLEMENTATIONS)
 
 
 def stopped(cell):
-    """The result of work that has obeyed a stop signal in time. `quorate lock` reports each stop as a loss."""
-    return "lost" if cell.implementation == "cli" else "ok"
+    """The result of work that has seen a stop signal and returned. In Go and Rust, the work's own result decides."""
+    return {"cli": "lost", "go": "ok", "rust": "ok"}.get(cell.implementation, "stopped")
 
 
 def check_history(cell, holder, cause):
@@ -52,7 +53,7 @@ def stops_before_the_successor(cell, holder, fault):
     holder.expect("signal")
     holder.tell("finish")
     successor.expect("start")
-    holder.expect("result ok", "result lost")
+    holder.expect(f"result {stopped(cell)}", "result lost")
     successor.finish()
 
 
@@ -63,18 +64,31 @@ def learns_of_its_loss(holder):
 
 
 @every
-def ignored_signal_with_exit(cell):
+def ignored_signal(cell):
     """Rule 4: the process, or the command of `quorate lock`, ends before the successor starts.
 
     It has 1/24 of the timeout for that, so the timeout is long, and this scenario starts first.
     """
-    holder = cell.hold("exit", timeout_s=36)
+    holder = cell.hold(timeout_s=36)
     successor = cell.queue_up()
     holder.link.cut()
     holder.expect("signal")
     holder.expect("exit", "result lost")
-    assert holder.process.returncode != 0 and cell.path in holder.log.read_text()
+    assert holder.process.returncode == 123 and cell.path in holder.log.read_text()
     successor.expect("start")
+
+
+@cell_for([*LIBRARIES, "rust"])
+def paused_holder(cell):
+    """Rule 4 does no harm: after a pause that outlasts the session, the work still gets time for its clean-up."""
+    holder = cell.hold(timeout_s=24)
+    holder.process.send_signal(signal.SIGSTOP)
+    check_empty(cell)
+    holder.process.send_signal(signal.SIGCONT)
+    holder.expect("signal")
+    holder.expect_nothing(for_s=2)
+    holder.finish("lost")
+    holder.expect_nothing(for_s=8)
 
 
 @cell_for(["python", "go", "java"])
@@ -158,8 +172,10 @@ def expired_session(cell):
 def deleted_znode(cell):
     """Rules 2, 5 and 6, also when the whole lock is deleted."""
     holder = cell.hold()
-    cell.admin.delete(f"{cell.path}/{cell.children()[0]}")
-    cell.admin.delete(cell.path)
+    deletion = cell.admin.transaction()
+    for path in [*(f"{cell.path}/{it}" for it in cell.children()), cell.path]:
+        deletion.delete(path)
+    assert all(it is True for it in deletion.commit())
     learns_of_its_loss(holder)
     cell.hold().finish()
 
@@ -175,6 +191,16 @@ def deleted_znode_behind_a_frozen_link(cell):
     holder.link.cut()
     holder.link.heal()
     holder.expect("result lost")
+    check_empty(cell)
+
+
+@every
+def deleted_companion(cell):
+    """Rules 2, 5 and 9: kazoo no longer waits, so this is a loss."""
+    holder = cell.hold()
+    cell.admin.delete(f"{cell.path}/{cell.children()[1]}")
+    learns_of_its_loss(holder)
+    check_empty(cell)
 
 
 @every
@@ -183,14 +209,14 @@ def lost_create_response(cell):
     cell.hold(implementation="go").finish()
     other = cell.admin.create(f"{cell.path}/lock-", ephemeral=True, sequence=True)
     link = cell.link()
-    link.lose_response(CREATE, containing=b"-lock-")
+    link.lose_response(MULTI, containing=b"-lock-")
     holder = cell.start(link=link)
     assert link.has_lost.wait(LIMIT_S)
     cell.tokens.append(cell.admin.set(other, b"").mzxid)
     cell.admin.delete(other)
     link.heal()
     holder.expect("start")
-    assert len(cell.children()) == 1
+    assert len(cell.children()) == 2
     holder.finish()
     assert not cell.children()
 
@@ -244,9 +270,9 @@ def revocation_with_a_slow_clean_up(cell):
 
 
 @cell_for([*LIBRARIES, "rust"])
-def ignored_signal(cell):
+def ignored_signal_with_the_opt_out(cell):
     """Rules 4 and 5: the overrun is reported, the process lives, and the result does not wait for the network."""
-    holder = cell.hold(timeout_s=SHORT_S)
+    holder = cell.hold("tolerate", timeout_s=SHORT_S)
     holder.link.freeze()
     holder.expect("signal")
     wait_until(lambda: "still running" in holder.log.read_text(), "the report of the overrun")
@@ -280,13 +306,13 @@ def waiter_that_gives_up_after_a_lost_response(cell):
     cell.hold(implementation="go")
     znodes = cell.children()
     link = cell.link()
-    link.lose_response(CREATE, containing=b"-lock-")
+    link.lose_response(MULTI, containing=b"-lock-")
     # On ZooKeeper, the first rounds may end before the session is confirmed.
     waiter = cell.start("wait", link=link, rounds=60)
     while not link.has_lost.is_set():
         waiter.expect("result busy")
     orphan = set(cell.children()) - set(znodes)
-    assert len(orphan) == 1
+    assert len(orphan) == 2
     waiter.expect("result busy")
     link.heal()
     wait_until(lambda: not orphan & set(cell.children()), "the orphan to be deleted")
@@ -296,9 +322,9 @@ def waiter_that_gives_up_after_a_lost_response(cell):
 def waiter_whose_session_expires(cell):
     holder = cell.hold(implementation="go")
     waiter = cell.queue_up(implementation=cell.implementation)
-    before = cell.children()
+    before = cell.contenders()
     cell.servers.expire(waiter.link)
-    wait_until(lambda: len(now := cell.children()) == 2 and now != before, "the waiter to queue again")
+    wait_until(lambda: len(now := cell.contenders()) == 2 and now != before, "the waiter to queue again")
     holder.finish()
     waiter.expect("start")
     waiter.finish()
@@ -314,7 +340,7 @@ def step_down_and_shutdown(cell):
     leader.tell("finish")
     standby.expect("start")
     check_history(cell, leader, "stepped_down")
-    wait_until(lambda: len(cell.children()) == 2, "the former leader to campaign again")
+    wait_until(lambda: len(cell.contenders()) == 2, "the former leader to campaign again")
     standby.tell("finish")
     standby.expect("result ok")
     leader.expect("start")
@@ -330,7 +356,7 @@ def step_down_and_shutdown(cell):
 @cell_for([*LIBRARIES, "rust"])
 def partitioned_leader(cell):
     """Rules 4 and 6: the health signal fails during an overrun, and the next term has a new session and token."""
-    leader = cell.hold("elect", timeout_s=SHORT_S)
+    leader = cell.hold("elect", "tolerate", timeout_s=SHORT_S)
     leader.link.cut()
     leader.expect("signal")
     wait_until(lambda: "unhealthy" in leader.seen, "the health signal")
@@ -410,7 +436,7 @@ def one_lock_with_plain_curator(cell):
 
 
 @cell_for(["all"])
-def one_lock_with_plain_kazoo(cell):
+def explicit_kazoo_naming(cell):
     first = cell.hold("kazoo", implementation="go")
     plain = cell.queue_up("plain", implementation="python")
     plain.expect_nothing(for_s=1)

@@ -11,12 +11,11 @@ import threading
 import time
 from pathlib import Path
 
-from proxy import Link
+from proxy import Link, OpaqueLink
 from servers import LIMIT_S, wait_until
 
 from tests.support.product import ENVIRONMENT, QUORATE, ROOT, spawn
 
-HERE = Path(__file__).resolve().parent
 BUILD = ROOT / "target" / "sdk"
 LIBRARIES = ["python", "asyncio", "go", "java"]
 IMPLEMENTATIONS = [*LIBRARIES, "rust", "cli"]
@@ -38,7 +37,7 @@ def command(implementation, connect, path, identity, timeout_ms, witness, rounds
         "env",
         f"PYTHONPATH={root}/sdk/python/src",
         sys.executable,
-        str(HERE / "drivers" / "driver.py"),
+        str(root / "sdk/conformance/drivers/driver.py"),
         *arguments,
     ]
     if implementation == "cli":
@@ -46,7 +45,9 @@ def command(implementation, connect, path, identity, timeout_ms, witness, rounds
         flags = {"try": "--wait=10s", "wait": "--wait=10s", "kazoo": "--naming=kazoo", "delay": "--lock-delay=5m"}
         binary = binary or QUORATE
         verb = [binary, "elect" if "elect" in options else "lock", path, "--server", connect]
-        verb += ["--id", identity, f"--session-timeout={timeout_ms}ms", "--grace=5m", f"--timeout={LIMIT_S}s"]
+        verb += ["--id", identity]
+        if timeout_ms:
+            verb += [f"--session-timeout={timeout_ms}ms", "--grace=5m", f"--timeout={LIMIT_S}s"]
         return [*verb, *(flags[it] for it in options if it in flags), "--", *python]
     if implementation == "java":
         quick = [] if "measure" in options else ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Xms16m"]
@@ -66,9 +67,14 @@ class Holder:
         chroot = "/conformance" if "chroot" in options and implementation != "go" else ""
         connect, path = link.connect + chroot, cell.path.removeprefix(chroot)
         arguments = (connect, path, self.identity, timeout_s * 1000, cell.witness, rounds, options)
+        release = cell.released if "released" in options else ()
+        variables = {}
+        for security in {"tls", "sasl"}.intersection(options):
+            variables = cell.servers.client_settings(security)
         with starting:
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-            self.process = spawn(cell.cleanup, command(implementation, *arguments), self.log, **pipes)
+            words = command(implementation, *arguments, *release)
+            self.process = spawn(cell.cleanup, words, self.log, env=ENVIRONMENT | variables, **pipes)
             cell.holders.append(self)
             threading.Thread(target=self._read, args=(implementation == "cli",), daemon=True).start()
             if implementation != "cli":
@@ -113,7 +119,9 @@ class Holder:
 class Cell:
     """One scenario with one implementation, on a path of its own."""
 
-    def __init__(self, servers, admin, implementation, name, directory):
+    def __init__(self, servers, admin, implementation, name, directory, released):
+        """`released` has the last release's checkout and binary."""
+        self.released = Path(released[0]), released[1]
         self.servers, self.admin, self.implementation, self.name = servers, admin, implementation, name
         self.path, self.directory = f"/conformance/{name}", directory / name
         self.directory.mkdir(parents=True)
@@ -124,6 +132,10 @@ class Cell:
 
     def link(self, timeout_s_max=None):
         self._links.append(Link(self.servers.addresses, timeout_s_max and timeout_s_max * 1000))
+        return self._links[-1]
+
+    def tls_link(self):
+        self._links.append(OpaqueLink(self.servers.tls_addresses))
         return self._links[-1]
 
     def start(self, *options, implementation=None, timeout_s=40, rounds=1, link=None):
@@ -162,6 +174,9 @@ class Cell:
         self.admin.sync(self.path)
         names = self.admin.get_children(self.path) if self.admin.exists(self.path) else []
         return sorted(names, key=lambda name: name[-10:])
+
+    def contenders(self):
+        return [it for it in self.children() if "-kazoo-__lock__" not in it]
 
     def record(self):
         self.admin.sync(self.path)

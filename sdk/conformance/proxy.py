@@ -7,7 +7,7 @@ import struct
 import threading
 import time
 
-CREATE, LIST, MULTI, PING, SYNC = {1, 15}, {8, 12}, {14}, {11}, {9}
+LIST, MULTI, PING, SYNC = {8, 12}, {14}, {11}, {9}
 _CLOSE_SESSION = -11
 
 
@@ -112,11 +112,14 @@ class Link:
 
     def _pump(self, source, sink, inspect, actions):
         with contextlib.suppress(OSError):
-            for number, body in enumerate(_frames(source)):
-                self._flowing.wait()
-                _send(sink, inspect(body, number == 0, actions))
+            self._forward(source, sink, inspect, actions)
         self._flowing.wait()
         _close(source, sink)
+
+    def _forward(self, source, sink, inspect, actions):
+        for number, body in enumerate(_frames(source)):
+            self._flowing.wait()
+            _send(sink, inspect(body, number == 0, actions))
 
     def _request(self, body, is_handshake, actions):
         if is_handshake:
@@ -135,3 +138,12 @@ class Link:
             actions.pop(body[:4])()
         time.sleep(self.delay_s)
         return body
+
+
+class OpaqueLink(Link):
+    """A link for TLS. It can only be cut or frozen."""
+
+    def _forward(self, source, sink, inspect, actions):
+        while chunk := source.recv(65536):
+            self._flowing.wait()
+            sink.sendall(chunk)

@@ -3,11 +3,13 @@
 import contextlib
 import re
 import socket
+import subprocess
 import time
+from pathlib import Path
 
 from quorate_locks.testing import Ensemble
 
-from tests.support.product import QUORATE, free_port, serve
+from tests.support.product import ENVIRONMENT, QUORATE, free_port, serve
 
 LIMIT_S = 90
 ZOOKEEPER = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dzookeeper.preAllocSize=1024"]
@@ -36,7 +38,7 @@ def mode(address: str) -> str:
 class Quorate:
     is_quorate = True
 
-    def __init__(self, cleanup, _directory):
+    def __init__(self, cleanup):
         self._ensemble = cleanup.enter_context(Ensemble(binary=QUORATE))
         self.addresses = self._ensemble.connect.split(",")
         self.kill_leader = self._ensemble.kill_leader
@@ -45,16 +47,24 @@ class Quorate:
         self._ensemble.expire(link.session)
 
 
-class ZooKeeper:
-    is_quorate = False
+class Configured:
+    """Servers that run from configuration files, which both products read."""
 
-    def __init__(self, cleanup, directory):
+    def __init__(self, cleanup, directory, is_quorate, settings=lambda _: [], jaas=None):
+        self.is_quorate = is_quorate
         ports = [free_port() for _ in range(9)]
         self.addresses = [f"127.0.0.1:{port}" for port in ports[:3]]
-        members = [f"server.{n}=127.0.0.1:{ports[3 + n]}:{ports[6 + n]};{self.addresses[n]}" for n in range(3)]
-        settings = [*ZOOKEEPER_SETTINGS, *members]
-        self._processes = [serve(cleanup, directory / f"zookeeper-{n}", settings, n, ZOOKEEPER) for n in range(3)]
-        wait_until(lambda: all(mode(it) for it in self.addresses), "ZooKeeper")
+        common = [*ZOOKEEPER_SETTINGS, "clientPortAddress=127.0.0.1"]
+        common += [f"server.{n + 1}=127.0.0.1:{ports[3 + n]}:{ports[6 + n]}" for n in range(3)]
+        # ZooKeeper reads this setting only as a system property.
+        login = [f"java.security.auth.login.config={jaas}"] if jaas else []
+        common += login * is_quorate
+        program = (QUORATE, "serve") if is_quorate else ["java", *(f"-D{it}" for it in login), *ZOOKEEPER[1:]]
+        self._processes = [
+            serve(cleanup, directory / f"server-{n}", [*common, f"clientPort={ports[n]}", *settings(n)], n + 1, program)
+            for n in range(3)
+        ]
+        wait_until(lambda: all(mode(it) for it in self.addresses), "the servers")
 
     def expire(self, link):
         link.close_session()
@@ -62,3 +72,36 @@ class ZooKeeper:
     def kill_leader(self):
         modes = [mode(it) == "leader" for it in self.addresses]
         self._processes[modes.index(True)].kill()
+
+
+class Secured(Configured):
+    """Servers with a TLS port that requires a client certificate, and with the SASL user `worker`."""
+
+    def __init__(self, cleanup: contextlib.ExitStack, directory: Path, is_quorate: bool) -> None:
+        subprocess.run([QUORATE, "certs", "init"], cwd=directory, env=ENVIRONMENT, capture_output=True, check=True)
+        self.certificates, self.jaas = directory / "certs", directory / "jaas.conf"
+        module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+        server, client = 'user_worker="secret"', 'username="worker" password="secret"'
+        self.jaas.write_text(f"Server {{ {module} {server}; }};\nClient {{ {module} {client}; }};\n")
+        ports = [free_port() for _ in range(3)]
+        self.tls_addresses = [f"127.0.0.1:{port}" for port in ports]
+        settings = [
+            "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",
+            "secureClientPortAddress=127.0.0.1",
+            f"ssl.keyStore.location={self.certificates}/localhost.pem",
+            f"ssl.trustStore.location={self.certificates}/ca.pem",
+            "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        ]
+        super().__init__(
+            cleanup, directory, is_quorate, lambda n: [*settings, f"secureClientPort={ports[n]}"], self.jaas
+        )
+
+    def client_settings(self, security: str) -> dict[str, str]:
+        """Returns the variables for `tls` or `sasl`. The drivers read the CLI's, and Java needs system properties."""
+        if security == "sasl":
+            java = f"-Djava.security.auth.login.config={self.jaas}"
+            return {"QUORATE_AUTH": "sasl:worker:secret", "JAVA_TOOL_OPTIONS": java}
+        ca, own = self.certificates / "ca.pem", self.certificates / "client.pem"
+        java = "-Dzookeeper.client.secure=true -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty"
+        java += f" -Dzookeeper.ssl.keyStore.location={own} -Dzookeeper.ssl.trustStore.location={ca}"
+        return {"QUORATE_CA": str(ca), "QUORATE_CERT": str(own), "JAVA_TOOL_OPTIONS": java}

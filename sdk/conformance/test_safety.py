@@ -1,4 +1,4 @@
-"""One test per cell of cells.py.
+"""One test per cell of cells.py, adoption.py and security.py.
 
 Cells mostly wait, and share their servers, a barrier and the limit on starting processes. They therefore run in
 threads instead of 40 pytest-xdist workers, and each test waits for the result of its cell.
@@ -13,16 +13,18 @@ from contextlib import ExitStack, closing
 from multiprocessing.pool import AsyncResult, ThreadPool
 
 import pytest
+from adoption import ADOPTION
 from cells import CELLS, leader_kill
 from holders import BUILD, IMPLEMENTATIONS, Cell
 from kazoo.client import KazooClient
 from run import PARSER
-from servers import LIMIT_S, Quorate, ZooKeeper
+from security import SECURED
+from servers import LIMIT_S, Configured, Quorate, Secured
 
 from tests.support.fixtures import suite_options
 
 KILLS = {f"leader_kill-{it}": (leader_kill, it) for it in IMPLEMENTATIONS}
-ALL = KILLS | {f"{scenario.__name__}-{it}": (scenario, it) for scenario, it in CELLS}
+ALL = KILLS | {f"{scenario.__name__}-{it}": (scenario, it) for scenario, it in CELLS} | SECURED | ADOPTION
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -43,17 +45,23 @@ def results(request: pytest.FixtureRequest) -> Iterator[dict[str, AsyncResult[No
     servers, admins = {}, {}
 
     def run(name: str) -> None:
-        (scenario, implementation), group = ALL[name], "cells"
+        (scenario, implementation), group = ALL[name], "secured" if name in SECURED else "cells"
         if name in KILLS:
             scenario, group = functools.partial(scenario, barrier=barrier), "kill"
-        with closing(Cell(servers[group], admins[group], implementation, name, directory / group)) as cell:
+        cell = Cell(servers[group], admins[group], implementation, name, directory / group, options.released)
+        with closing(cell):
             scenario(cell)
 
     # Unlike an executor, this pool does not wait for a cell that has timed out.
     with ExitStack() as cleanup, ThreadPool(max(options.jobs, kills)) as pool:
-        for group in ("cells", "kill"):
+        for group in ("cells", "kill", "secured"):
             (directory / group).mkdir(parents=True)
-            servers[group] = (ZooKeeper if options.zookeeper else Quorate)(cleanup, directory / group)
+            if group == "secured":
+                servers[group] = Secured(cleanup, directory / group, not options.zookeeper)
+            else:
+                servers[group] = (
+                    Configured(cleanup, directory / group, False) if options.zookeeper else Quorate(cleanup)
+                )
             admins[group] = KazooClient(",".join(servers[group].addresses), timeout=40)
             admins[group].start(LIMIT_S)
             cleanup.callback(admins[group].stop)

@@ -100,6 +100,13 @@ def lock_drivers(run: Runner) -> None:
     run.environment["PYTHONPATH"] = str(ROOT / "sdk/python/src")
 
 
+def released_lock_drivers(run: Runner, profile: str = "dev") -> list[Word]:
+    """Builds the last release's drivers and CLI, and returns the option that names them."""
+    sources = released_sources(run)
+    run(sources / "sdk/check", "drivers")
+    return ["--released", sources, released_binary(run, LAST_RELEASE, profile)]
+
+
 def founding_peers(run: Runner, release: str = LAST_RELEASE) -> None:
     run.environment["QUORATE_RELEASED"] = str(released_binary(run, release))
     run.environment["QUORATE_ETCD_TOOLS"] = run.output("tests/compatibility/etcd/install-etcd")

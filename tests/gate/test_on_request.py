@@ -25,10 +25,5 @@ def test_dist_build(run):
 @pytest.mark.optimized
 def test_availability_comparison(run, binary, arguments):
     """The last release's libraries and CLI meet the same faults as the current ones."""
-    checkout = builds.TARGET / "sdk/released"
-    released = builds.released_binary(run, builds.LAST_RELEASE, "dist")
-    builds.extract(run, builds.LAST_RELEASE, checkout)
-    run("cp -r sdk/check sdk/conformance", checkout / "sdk")
-    run(checkout / "sdk/check", "drivers")
     builds.lock_drivers(run)
-    run("sdk/conformance/availability.py --plain --released", checkout, released, *arguments)
+    run("sdk/conformance/availability.py --plain", *builds.released_lock_drivers(run, "dist"), *arguments)

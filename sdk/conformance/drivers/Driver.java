@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
@@ -17,8 +18,11 @@ import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.leader.LeaderLatchListener;
+import org.apache.curator.framework.recipes.leader.LeaderSelector;
+import org.apache.curator.framework.recipes.leader.LeaderSelectorListenerAdapter;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryNTimes;
+import org.apache.curator.utils.ZKPaths;
 
 /** The conformance suite's driver for Java. sdk/README.md describes its arguments and events. */
 final class Driver {
@@ -81,6 +85,8 @@ final class Driver {
             System.out.println("result failed");
         } catch (LockException.Lost error) {
             System.out.println("result lost");
+        } catch (LockException.Stopped error) {
+            System.out.println("result stopped");
         } catch (LockException.IncompatiblePath error) {
             System.out.println("result refused");
         }
@@ -121,14 +127,39 @@ final class Driver {
         latch.await();
     }
 
+    private static boolean leadPlain(CuratorFramework client, String path) throws Exception {
+        FutureTask<Void> term = new FutureTask<>(() -> {
+            work(client.setData().forPath(ZKPaths.getPathAndNode(path).getPath()).getMzxid(), () -> false);
+            return null;
+        });
+        if (options.contains("plain-latch")) {
+            try (LeaderLatch latch = new LeaderLatch(client, path)) {
+                latch.start();
+                latch.await();
+                term.run();
+            }
+        } else {
+            new LeaderSelector(client, path, new LeaderSelectorListenerAdapter() {
+                @Override
+                public void takeLeadership(CuratorFramework leader) {
+                    term.run();
+                }
+            }).start();
+        }
+        term.get();
+        return true;
+    }
+
     public static void main(String[] arguments) throws Exception {
         String path = arguments[1];
         witness = arguments[4];
         int rounds = Integer.parseInt(arguments[5]);
         options = List.of(arguments[6].split(","));
+        int timeoutMs = Integer.parseInt(arguments[3]);
         // Curator would otherwise adopt the servers' own addresses, and bypass the proxy.
-        CuratorFramework client = CuratorFrameworkFactory.builder().connectString(arguments[0]).ensembleTracker(false)
-                .sessionTimeoutMs(Integer.parseInt(arguments[3])).retryPolicy(new RetryNTimes(10, 100)).build();
+        CuratorFramework client = timeoutMs == 0 ? CuratorFrameworkFactory.newClient(arguments[0], new RetryNTimes(10, 100))
+                : CuratorFrameworkFactory.builder().connectString(arguments[0]).ensembleTracker(false)
+                        .sessionTimeoutMs(timeoutMs).retryPolicy(new RetryNTimes(10, 100)).build();
         Jobs jobs = new Jobs(client, options.contains("plain"));
         new Thread(() -> {
             new BufferedReader(new InputStreamReader(System.in)).lines().forEach(line -> {
@@ -148,7 +179,7 @@ final class Driver {
         System.out.println("ready");
         Options settings = Options.DEFAULT.withIdentity(arguments[2]);
         settings = options.contains("kazoo") ? settings.withKazooNames() : settings;
-        settings = options.contains("exit") ? settings.withExitOnOverrun() : settings;
+        settings = options.contains("tolerate") ? settings.withExitOnOverrun(false) : settings;
         Work work = held -> work(held.token(), held::isStopping);
         if (options.contains("elect")) {
             lead(new Election(client, path, settings), work);
@@ -158,6 +189,9 @@ final class Driver {
         DistributedLock lock = options.contains("plain") ? null : new DistributedLock(client, path, settings);
         for (int round = 0; round < rounds; round++) {
             conclude(() -> {
+                if (options.contains("plain-latch") || options.contains("plain-selector")) {
+                    return leadPlain(client, path);
+                }
                 if (options.contains("plain")) {
                     return new PlainMutex(client, path).hold();
                 }

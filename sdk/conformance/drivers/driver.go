@@ -3,10 +3,14 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"os/signal"
 	"slices"
@@ -91,8 +95,20 @@ func holdPlain(conn *zk.Conn) error {
 	return errors.Join(work(context.Background(), token), lock.Unlock())
 }
 
+func dial(network, address string, timeout time.Duration) (net.Conn, error) {
+	own := os.Getenv("QUORATE_CERT")
+	if own == "" {
+		return net.DialTimeout(network, address, timeout)
+	}
+	config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(own, own))}}
+	config.RootCAs.AppendCertsFromPEM(must(os.ReadFile(os.Getenv("QUORATE_CA"))))
+	return tls.DialWithDialer(&net.Dialer{Timeout: timeout}, network, address, config)
+}
+
 func main() {
-	conn, _, err := zk.Connect(strings.Split(connect, ","), time.Duration(timeoutMs)*time.Millisecond)
+	// go-zookeeper has no default session timeout.
+	timeout := cmp.Or(time.Duration(timeoutMs)*time.Millisecond, 10*time.Second)
+	conn, _, err := zk.Connect(strings.Split(connect, ","), timeout, zk.WithDialer(dial))
 	must(0, err)
 	go func() {
 		for input := bufio.NewScanner(os.Stdin); input.Scan(); {
@@ -112,8 +128,8 @@ func main() {
 	if has("kazoo") {
 		options = append(options, quorate.WithKazooNames())
 	}
-	if has("exit") {
-		options = append(options, quorate.WithExitOnOverrun())
+	if has("tolerate") {
+		options = append(options, quorate.WithExitOnOverrun(false))
 	}
 	if has("elect") {
 		conclude(lead(quorate.NewElection(conn, path, options...)))

@@ -12,7 +12,7 @@ import time
 
 from jobs import Jobs
 from kazoo.client import KazooClient
-from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired
+from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired, Stopped
 
 POLL_S = 0.02
 connect, path, identity, timeout_ms, witness, rounds, option_list = sys.argv[1:]
@@ -90,10 +90,16 @@ def hold(client, lock):
         async with lock.hold(timeout) as lease:
             await work_async(lease)
 
+    def work_plain(held):
+        work(client.set(f"{path}/{held.node}", held.data).mzxid, threading.Event())
+
     timeout = 0 if "try" in options else 1 if "wait" in options else None
-    if "plain" in options:
+    if "plain-election" in options:
+        election = client.Election(path, identity)
+        election.run(work_plain, election.lock)
+    elif "plain" in options:
         with lock:
-            work(client.set(f"{path}/{lock.node}", lock.data).mzxid, threading.Event())
+            work_plain(lock)
     elif "asyncio" in options:
         asyncio.run(hold_async(timeout))
     else:
@@ -108,11 +114,24 @@ def start_jobs(jobs):
 
 def conclude(action, *arguments):
     results = {WorkFailed: "failed", LockLost: "lost", NotAcquired: "busy", IncompatiblePath: "refused"}
+    results[Stopped] = "stopped"
     try:
         action(*arguments)
         report("result ok")
     except tuple(results) as error:
         report(f"result {results[type(error)]}")
+
+
+def client_settings():
+    settings = {}
+    if int(timeout_ms):
+        settings.update(timeout=int(timeout_ms) / 1000, connection_retry={"max_tries": -1, "max_delay": 0.5})
+    if own := os.environ.get("QUORATE_CERT"):
+        settings.update(use_ssl=True, ca=os.environ["QUORATE_CA"], certfile=own, keyfile=own)
+    if login := os.environ.get("QUORATE_AUTH"):
+        _, user, password = login.split(":")
+        settings.update(sasl_options={"mechanism": "DIGEST-MD5", "username": user, "password": password})
+    return settings
 
 
 def main():
@@ -126,11 +145,13 @@ def main():
         except WorkFailed:
             os._exit(1)
         os._exit(0)
-    client = KazooClient(connect, timeout=int(timeout_ms) / 1000, connection_retry={"max_tries": -1, "max_delay": 0.5})
+    client = KazooClient(connect, **client_settings())
     client.start(timeout=120)
     threading.Thread(target=start_jobs, args=(Jobs(client, options),), daemon=True).start()
     report("ready")
-    settings = {"identity": identity, "kazoo_names": "kazoo" in options, "exit_on_overrun": "exit" in options}
+    settings = {"identity": identity, "kazoo_names": "kazoo" in options}
+    if "tolerate" in options:
+        settings["exit_on_overrun"] = False
     if "elect" in options:
         conclude(lead, Election(client, path, **settings))
     else:

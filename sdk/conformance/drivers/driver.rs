@@ -1,6 +1,7 @@
 //! The conformance suite's driver for the Rust recipes. `sdk/README.md` describes its arguments and events.
 #![expect(clippy::print_stdout, reason = "the suite reads the events")]
 
+use std::env;
 use std::error::Error as StdError;
 use std::fs::File;
 use std::io;
@@ -8,7 +9,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex as StdMutex};
 use std::time::Duration;
 
-use quorate_client::{Client, OnExpiry};
+use quorate_client::{Client, OnExpiry, SaslLogin, TlsOptions};
 use quorate_recipes::{CancellationToken, Cause, Election, Error, Lease, Mutex, Naming, Overrun};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -106,10 +107,29 @@ async fn run_job(client: Client, line: String) {
     }
 }
 
+async fn connect_to(servers: &str, timeout_ms: u64) -> Result<Client, Box<dyn StdError>> {
+    let mut builder = Client::builder(servers);
+    if timeout_ms > 0 {
+        builder = builder
+            .session_timeout(Duration::from_millis(timeout_ms))
+            .on_expiry(OnExpiry::NewSession);
+    }
+    if let Ok(own) = env::var("QUORATE_CERT") {
+        let tls = TlsOptions::from_files(env::var("QUORATE_CA")?);
+        builder = builder.tls(tls.client_files(&own, &own).build()?);
+    }
+    if let Ok(login) = env::var("QUORATE_AUTH")
+        && let ["sasl", user, password] = login.split(':').collect::<Vec<_>>()[..]
+    {
+        builder = builder.sasl(SaslLogin::digest_md5(user, password));
+    }
+    Ok(builder.connect().await?)
+}
+
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result<(), Box<dyn StdError>> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<String> = env::args().skip(1).collect();
     let [
         connect,
         path,
@@ -129,11 +149,7 @@ async fn main() -> Result<(), Box<dyn StdError>> {
         is_election: has("elect"),
         commands: Arc::new(StdMutex::new(commands)),
     };
-    let client = Client::builder(connect)
-        .session_timeout(Duration::from_millis(timeout_ms.parse()?))
-        .on_expiry(OnExpiry::NewSession)
-        .connect()
-        .await?;
+    let client = connect_to(connect, timeout_ms.parse()?).await?;
     let (shared, runtime) = (client.clone(), tokio::runtime::Handle::current());
     let input = std::thread::spawn(move || {
         for line in io::stdin().lines().map_while(Result::ok) {
@@ -145,9 +161,9 @@ async fn main() -> Result<(), Box<dyn StdError>> {
         }
     });
     println!("ready");
-    let overrun = match has("exit") {
-        true => Overrun::Abort,
-        false => Overrun::Tolerate,
+    let overrun = match has("tolerate") {
+        true => Overrun::Tolerate,
+        false => Overrun::default(),
     };
     if has("elect") {
         let election = Election::new(&client, path).identity(identity);
