@@ -1,5 +1,6 @@
 //! Checks of the repository itself. They read files or run its scripts, and start no server.
 
+mod apt_guard;
 mod cli_layers;
 mod manual;
 mod release;
