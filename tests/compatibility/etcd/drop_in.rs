@@ -106,6 +106,26 @@ fn replacing_members_one_by_one_keeps_the_writes_that_the_first_has_missed() {
 }
 
 #[test]
+fn forcing_a_new_cluster_on_etcds_directory_ends_renewals_only_if_it_had_peers() {
+    let is_renewable_afterwards = |member: &mut Member| {
+        let lease = json!({ "ID": 26, "TTL": 600 });
+        member.gateway.succeed("lease/grant", &lease);
+        let leased = json!({ "key": base64("leased"), "lease": 26 });
+        member.gateway.succeed("kv/put", &leased);
+        // etcd may record that a write is committed only with the next one.
+        put(member, "next");
+        let flags = format!("{} --force-new-cluster", cluster(&[member]));
+        member.start(Quorate, &flags);
+        member.gateway.until_healthy();
+        assert!(member.gateway.get("leased").is_some());
+        member.etcdctl("lease keep-alive --once 1a").success
+    };
+    assert!(is_renewable_afterwards(&mut one(Etcd).0));
+    let ([mut a, _b, _c], _) = three(Etcd);
+    assert!(!is_renewable_afterwards(&mut a));
+}
+
+#[test]
 fn a_separate_wal_directory_is_replayed() {
     let mut a = Member::new("a");
     let flags = format!("{} --wal-dir={}", cluster(&[&a]), a.path("wal").display());

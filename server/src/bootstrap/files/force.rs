@@ -67,7 +67,8 @@ pub fn is_prepared(folders: &Folders) -> Result<bool, StorageError> {
 /// Makes a server the only member of its ensemble, as etcd's `--force-new-cluster` does. Returns true if anything was changed.
 ///
 /// Quorate's own data are [renewed](super::renew), unless they have no other member. The data of a stopped etcd member are
-/// migrated, whatever its cluster's other members hold. An empty directory is left as it is.
+/// migrated, whatever its cluster's other members hold. Peers may have writes that this server lacks, so with any, its
+/// leases cannot be renewed. An empty directory is left as it is.
 ///
 /// # Errors
 ///
@@ -89,8 +90,12 @@ pub fn force_new_ensemble(dir: &mut DataDir, terms: &Terms<'_>) -> Result<bool, 
     }
     let stopped = etcd::open_member(&data, &log)?;
     let state = stopped.load().map_err(|it| etcd::unreadable(&data, &it))?;
+    let mut legacy = Legacy::of_foreign(state, &data);
+    if stopped.members().len() > 1 {
+        legacy.end_sessions(terms.clock.wall_ms(), false);
+    }
     etcd::fence(&data)?;
-    Legacy::of_foreign(state, &data).move_to(dir, terms)?;
+    legacy.move_to(dir, terms)?;
     etcd::note_migrated(&data)?;
     Ok(true)
 }
