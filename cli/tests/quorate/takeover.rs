@@ -230,7 +230,7 @@ fn a_single_snapshot_without_a_log_is_refused_once_zookeeper_has_run_on_it() {
         assert_names(
             &Server::refused(&data),
             &["dataLogDir", "ignoreMissingZookeeperLog"],
-        )
+        );
     };
     fs::write(theirs.join("currentEpoch"), i32::MAX.to_string()).expect("a file");
     said(&quorate(&["check", text(&data)]), 3);

@@ -200,7 +200,7 @@ impl Check {
                         ));
                     }
                     (_, State::Unhealthy(why)) if !output.is_empty() => {
-                        say(&format!("{why}{output}"))
+                        say(&format!("{why}{output}"));
                     }
                     (State::Unhealthy(_), _) => {
                         say(&format!("the health check passes: queueing for {path}"));

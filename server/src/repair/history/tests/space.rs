@@ -103,7 +103,7 @@ fn the_snapshot_in_use_always_stays_and_the_log_that_a_follower_needs_goes_last(
     (0..6).for_each(|_| scene.step());
     let purged = |scene: &Scene| scene.maker.log.state().purged.unwrap().index;
     shrink(&mut scene, |it| {
-        (it.held_after, it.urgent_bytes) = (STEP, 1)
+        (it.held_after, it.urgent_bytes) = (STEP, 1);
     });
     assert_eq!(purged(&scene), STEP);
     shrink(&mut scene, |it| {
