@@ -175,6 +175,21 @@ fn a_revoked_lock_stops_the_command_and_its_children_but_not_the_script() {
 }
 
 #[test]
+fn the_script_gets_the_terminal_back_from_an_interactive_shell_that_was_killed() {
+    let shell = Shell::start();
+    shell.run(
+        "quorate lock /l --grace 0s --",
+        "LOCK env PS1=inner: bash --norc -i; echo code-$?; read line; echo script-$line",
+    );
+    shell.terminal.until_shown("inner:");
+    said(&shell.server, "revoke /l");
+    shell.terminal.until_shown("code-123");
+    shell.terminal.enter("one");
+    let screen = shell.until_prompt();
+    assert!(screen.contains("script-one"), "{screen}");
+}
+
+#[test]
 fn ctrl_z_suspends_a_script_but_not_its_holder() {
     for line in ["LOCK sh command", "LOCK sh command | cat", "bash script"] {
         let shell = Shell::start();

@@ -106,6 +106,9 @@ async fn keep(
             () = tokio::time::sleep(nap) => {}
         }
     }
+    if let Some(job) = &keeper.job {
+        job.reclaim_terminal();
+    }
     let gone = Gone {
         code: keeper.code.unwrap_or(125),
         was_told: keeper.was_told,
