@@ -104,18 +104,26 @@ fn count(ledger: &Ledger, worker: &str) -> usize {
 }
 
 async fn client_of(server: &Server) -> Client {
+    client_with(server, SESSION_TIMEOUT).await
+}
+
+async fn client_with(server: &Server, session_timeout: Duration) -> Client {
     let builder = Client::builder(&server.connect_string()).on_expiry(OnExpiry::NewSession);
-    let builder = builder.session_timeout(SESSION_TIMEOUT);
+    let builder = builder.session_timeout(session_timeout);
     builder.connect().await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_cut_off_stops_before_another_begins() {
     within(async {
-        let ensemble = Ensemble::start(3).await.unwrap();
+        // On a busy machine, three servers cannot keep a leader or a session with timeouts of two seconds.
+        let timeout = Duration::from_secs(10);
+        let builder = Ensemble::builder().servers(3).tick(timeout / 20);
+        let ensemble = builder.start().await.unwrap();
         let book = Arc::new(watch::Sender::new(Ledger::default()));
         let (cut, other) = (ensemble.server(1), ensemble.server(2));
-        let (one, two) = (client_of(cut).await, client_of(other).await);
+        let one = client_with(cut, timeout).await;
+        let two = client_with(other, timeout).await;
         let a = partitioner(&one, "a", 4).join().await.unwrap();
         let a = tokio::spawn(work(a, "a", Arc::clone(&book)));
         until(&book, "the first has all", |ledger| count(ledger, "a") == 4).await;

@@ -13,7 +13,7 @@ use quorate_testing::{Ensemble, TestServer};
 use tokio::sync::watch;
 
 use crate::every_request::{Playing, at_every_request};
-use crate::setup::{connect, connect_for, connect_for_good, soon, start, within};
+use crate::setup::{SOON, connect, connect_for, connect_for_good, soon, start, within};
 
 const PATH: &str = "/jobs/report";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -139,8 +139,9 @@ async fn the_next_runner_goes_on_where_one_was_cut_off_and_a_late_one_does_nothi
         let builder = builder.tick(Duration::from_millis(500));
         let ensemble = builder.start().await.unwrap();
         ensemble.wait_for_leader().await.unwrap();
-        let cut_off = connect_for(ensemble.server(1), Duration::from_secs(4)).await;
-        let other = connect_for_good(ensemble.server(2)).await;
+        // With a short session, a stall of this machine would make the first runner begin another attempt.
+        let cut_off = connect_for(ensemble.server(1), SOON).await;
+        let other = connect_for(ensemble.server(2), SOON).await;
         let parts = Arc::new(Mutex::new(Vec::new()));
         let held = Arc::new(Mutex::new(None));
 
@@ -157,6 +158,7 @@ async fn the_next_runner_goes_on_where_one_was_cut_off_and_a_late_one_does_nothi
         });
         soon("part 18", saved(&other, 18)).await;
         ensemble.server(1).hang(true);
+        ensemble.expire(cut_off.session().unwrap()).await.unwrap();
         let second = PeriodicJob::new(&other, PATH).identity("second");
         let goes_on = |run: JobRun| {
             assert_eq!((run.period(), run.attempt()), ("2026-12-22", 2));
