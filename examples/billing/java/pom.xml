@@ -15,7 +15,7 @@
     <dependency>
       <groupId>io.quorate</groupId>
       <artifactId>quorate-locks</artifactId>
-      <version>0.5.1</version>
+      <version>0.6.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
