@@ -158,6 +158,32 @@ fn exported(folder: &Path) -> (PathBuf, PathBuf) {
 }
 
 #[test]
+fn the_directory_of_an_idle_zookeeper_is_neither_migrated_nor_fenced() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let data = folder.path().join("data");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/zookeeper/3.9");
+    fs::create_dir(&data).expect("a directory");
+    copy_folder(&sample.join("version-2"), &data.join("version-2"));
+    let log = data.join("version-2/log.1");
+    let open_as_zookeeper = || fs::File::options().append(true).open(&log).expect("a log");
+
+    let zookeeper = open_as_zookeeper();
+    assert_names(&Server::refused(&data), &["running", text(&data)]);
+    assert!(!is_fenced(&data));
+    drop(zookeeper);
+
+    // A backup only reads.
+    let _backup = fs::File::open(&log).expect("a log");
+    write_once(&data, "1");
+    assert!(is_fenced(&data));
+
+    remove_fence(&data);
+    let _zookeeper = open_as_zookeeper();
+    assert_eq!(write_once(&data, "2").as_deref(), Some("1"));
+    assert!(!is_fenced(&data));
+}
+
+#[test]
 fn a_migrated_directory_is_fenced_whenever_the_server_has_run_since_the_last_export() {
     let folder = TempDir::new().expect("a temporary directory");
     let (data, snapshot) = exported(folder.path());

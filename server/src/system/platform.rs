@@ -22,9 +22,10 @@ pub(crate) fn report_limitations() {
 
 #[cfg(not(target_vendor = "apple"))]
 mod linux {
-    use std::fs::File;
+    use std::fs::{self, File};
     use std::io;
     use std::os::fd::BorrowedFd;
+    use std::path::Path;
     use std::time::Duration;
 
     use rustix::fs::{Advice, FallocateFlags};
@@ -57,6 +58,19 @@ mod linux {
         Ok(rustix::net::sockopt::set_tcp_user_timeout(
             socket, limit_ms,
         )?)
+    }
+
+    /// Returns true if a process has a file in `directory` open for writing. Only root sees other users' processes.
+    pub(crate) fn has_writer(directory: &Path) -> bool {
+        let Ok(directory) = directory.canonicalize() else {
+            return false;
+        };
+        let entries = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten();
+        let descriptors = entries("/proc".as_ref()).flat_map(|it| entries(&it.path().join("fd")));
+        // A descriptor's link has the mode in which the file was opened.
+        descriptors
+            .filter(|it| fs::read_link(it.path()).is_ok_and(|it| it.parent() == Some(&directory)))
+            .any(|it| it.metadata().is_ok_and(|it| !it.permissions().readonly()))
     }
 }
 
@@ -96,6 +110,10 @@ mod apple {
             Err(Errno::NOTSUP) => Err(Errno::OPNOTSUPP),
             result => result,
         }
+    }
+
+    pub(crate) fn has_writer(_: &std::path::Path) -> bool {
+        false
     }
 
     pub(crate) fn forget_cached(_: &File) -> io::Result<()> {

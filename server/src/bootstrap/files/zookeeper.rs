@@ -18,7 +18,9 @@ use std::time::SystemTime;
 use quorate_protocol::Zxid;
 use quorate_state::State;
 use quorate_zookeeper_files::internal::last_write_ms;
-use quorate_zookeeper_files::{Folders, LoadError, Restored, is_unused_export, subfolder};
+use quorate_zookeeper_files::{
+    Folders, LoadError, Restored, SUBFOLDER, is_unused_export, subfolder,
+};
 
 use super::etcd::{self, EtcdData};
 use super::{Legacy, zookeeper_fence};
@@ -31,7 +33,7 @@ use crate::repair::offline;
 use crate::storage::log::is_file_of_log;
 use crate::storage::set_aside::ASIDE;
 use crate::storage::{DataDir, Identity, StorageError, file};
-use crate::system::tasks;
+use crate::system::{platform, tasks};
 
 /// The mark. It ends with a zxid: files of ZooKeeper's from there on come from data that were given back to it.
 const MARK: &str = "taken-over-from-zookeeper";
@@ -110,7 +112,7 @@ pub enum TakeoverError {
         /// Where both are.
         data_dir: PathBuf,
     },
-    /// Its files grow while they are read.
+    /// A process has its log open for writing, or its files grow while they are read.
     #[error(
         "ZooKeeper is still running on {}: stop it first if this server replaces it; otherwise give this server \
          another dataDir",
@@ -374,7 +376,7 @@ impl ZookeeperData {
             }
         })?;
         Ok(match restored {
-            Some(restored) if restored.is_growing => {
+            Some(restored) if restored.is_growing || is_running(folders) => {
                 return Err(TakeoverError::Running {
                     folder: folders.data.clone(),
                 });
@@ -547,6 +549,12 @@ pub(crate) fn fence(config: &Settings, origin: Option<Origin>, wall_ms: i64) {
         return;
     }
     let shown = data_dir.display();
+    if data_dir.join(SUBFOLDER).is_dir() && is_running(&configured(config)) {
+        tracing::warn!(
+            "ZooKeeper is running on {shown}, and its data and this server's are diverging: stop one of the two"
+        );
+        return;
+    }
     match zookeeper_fence::raise(data_dir, wall_ms) {
         Ok(false) => {}
         Ok(true) => tracing::info!(
@@ -557,6 +565,11 @@ pub(crate) fn fence(config: &Settings, origin: Option<Origin>, wall_ms: i64) {
              allow this user to rename it, or unmount it, and restart"
         ),
     }
+}
+
+/// ZooKeeper takes no lock on its directories, but keeps its log open from its first write on.
+fn is_running(folders: &Folders) -> bool {
+    platform::has_writer(&folders.logs.join(SUBFOLDER))
 }
 
 /// Notes that ZooKeeper's data in a directory, which end with `last`, are old but for files from `first_new` on.
