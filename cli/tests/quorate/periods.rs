@@ -100,8 +100,10 @@ fn the_first_connection_waits_as_long_as_the_period_or_the_wait_unless_there_is_
     };
     let job = "/job --every 36500d";
     let waiting = [job, job, "/lock --wait 1h"].map(start);
+    let short = start("/short --every 1s --wait 1h");
     // This outlasts the default timeout.
     assert_eq!(exit_code(start(&format!("{job} --timeout 12s"))), Some(125));
+    assert_eq!(exit_code(short), Some(125));
     host.server.start();
     let output = waiting.map(|it| said(&it.wait_with_output().expect("it exits"), 0));
     assert_eq!(output[..2].concat(), "executed\n");

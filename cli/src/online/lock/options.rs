@@ -83,7 +83,7 @@ pub(crate) struct Options {
     /// Keep the session's ticket in FILE, for 'quorate sessions close' to use if all of quorate's processes are killed
     #[arg(long, value_name = "FILE")]
     pub(super) ticket_file: Option<PathBuf>,
-    /// The length of `--every`, which limits the first connection if there is no `--wait`.
+    /// The length of `--every`, which also limits the first connection.
     #[arg(skip)]
     pub(super) period: Option<Duration>,
 }
@@ -134,7 +134,8 @@ impl Options {
 
     /// A session for this lock alone.
     pub(super) async fn connect(&self, cli: &Cli) -> Result<Client, Failure> {
-        let patience = self.wait.or(self.period).map(|it| it.max(CONNECT_MIN));
+        let patience = self.wait.into_iter().chain(self.period).min();
+        let patience = patience.map(|it| it.max(CONNECT_MIN));
         let limits = patience.into_iter().chain(cli.options.given_timeout());
         let timeout = limits.min().unwrap_or(cli.options.timeout);
         let connected = cli.options.connect(|builder| {
