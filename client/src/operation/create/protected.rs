@@ -12,6 +12,7 @@ use crate::error::{Error, Outcome, Reason, Target};
 use crate::operation::{Backoff, Prepare, Prepared, Sent, send_once};
 use crate::recursive::join;
 use crate::transaction::Transaction;
+use crate::watch::registry::parent;
 
 /// The longest pause between attempts to find out what became of a protected znode.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -92,13 +93,6 @@ fn prepare(create: &Create, companion: Option<&str>) -> Result<Prepared, Error> 
     };
     prepared.request = Request::Multi(vec![MultiOp::Create2(first), MultiOp::Create2(second)]);
     Ok(prepared)
-}
-
-fn parent(path: &str) -> &str {
-    match path.rsplit_once('/') {
-        None | Some(("", _)) => "/",
-        Some((parent, _)) => parent,
-    }
 }
 
 impl Protected {
