@@ -33,6 +33,7 @@ pub enum OnSessionLoss {
 /// work always gets a quarter of the session timeout after its stop signal, also after a pause, unless its
 /// [`Timing`](crate::Timing) leaves less. Closing the client waits for tracked work instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Overrun {
     /// Log a warning and let the work continue beside the next holder. Use it only if the store checks fencing tokens.
     Tolerate,
