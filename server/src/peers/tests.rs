@@ -109,7 +109,7 @@ impl Incoming for TestSnapshot {
     }
 
     async fn replaced(&mut self) {
-        std::future::pending().await;
+        std::future::pending::<()>().await;
     }
 
     async fn finish(self) -> Result<SnapshotTaken, ServiceError> {
