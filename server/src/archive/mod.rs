@@ -10,9 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use self::archiver::{Archiver, HEADROOM_FACTOR, Space};
 use crate::metrics::Metrics;
 use crate::raft::disk_pressure::headroom;
+use crate::raft::types::LogId;
 use crate::serving::node::Node;
 use crate::storage::file::{Disk as _, RealDisk, is_on_one_disk};
 use crate::storage::{Identity, StorageError};
@@ -46,8 +49,9 @@ pub(crate) async fn run(settings: Settings, server: Arc<Node>) {
     let mut archiver = Archiver::new(&settings.root, settings.identity, settings.retention);
     archiver.replica = Some(Arc::clone(&server.replica));
     let errors = LogLimit::new(1, settings.interval);
-    let mut shares_disk = false;
+    let mut segments = server.log.space_changes();
     loop {
+        let snapshot = consensus.raft.watch_snapshot_progress().get();
         if let Some(applied) = consensus.raft.applied_index() {
             let (log, snapshots) = (Arc::clone(&server.log), consensus.snapshots.clone());
             let settings = Arc::clone(&settings);
@@ -60,19 +64,19 @@ pub(crate) async fn run(settings: Settings, server: Arc<Node>) {
                     headroom: if shares_disk { headroom } else { 0 },
                 };
                 let done = archiver.round(&log, &snapshots, applied, space);
-                (archiver.gaps(&log), done, shares_disk, archiver)
+                (archiver.gaps(&log), done, archiver)
             });
             let Ok(ended) = watch_round(round, metrics).await else {
                 return;
             };
             let (gaps, done);
-            (gaps, done, shares_disk, archiver) = ended;
+            (gaps, done, archiver) = ended;
             report(&archiver, gaps, done, metrics, &errors);
         }
         tokio::select! {
             biased;
             () = tokio::time::sleep(settings.interval) => {}
-            () = until_short_of_space(&settings.root, &server), if shares_disk && !archiver.is_empty() => {}
+            () = until_short_of_space(&server, &mut segments, snapshot), if !archiver.is_empty() => {}
         }
     }
 }
@@ -92,17 +96,32 @@ async fn watch_round<T>(round: impl Future<Output = T>, metrics: &Metrics) -> T 
     }
 }
 
-/// The log can fill a disk within one interval, so an archive on that disk follows each of its segments.
-async fn until_short_of_space(root: &Path, server: &Node) {
-    let mut changes = server.log.space_changes();
-    while changes.changed().await.is_ok() {
-        let (root, headroom) = (root.to_owned(), headroom(&server.log, &server.replica));
-        let free = tasks::blocking(move || free_bytes(&root)).await;
+/// Resolves when the server's disk is nearly full. It looks when the log does, and after each snapshot that follows `snapshot`.
+///
+/// The server then purges its log up to its newest snapshot, long before the interval has passed. An archive on that disk also has
+/// to make room for each segment.
+async fn until_short_of_space(
+    server: &Node,
+    segments: &mut watch::Receiver<()>,
+    mut snapshot: Option<LogId>,
+) {
+    let mut snapshots = server.consensus.raft.watch_snapshot_progress();
+    loop {
+        tokio::select! {
+            biased;
+            Ok(()) = segments.changed() => {}
+            Ok(last) = snapshots.wait_until(move |last| *last > snapshot) => snapshot = last,
+            else => std::future::pending().await,
+        }
+        let (log, headroom) = (
+            Arc::clone(&server.log),
+            headroom(&server.log, &server.replica),
+        );
+        let free = tasks::blocking(move || log.free_bytes()).await;
         if matches!(free, Ok(Some(free)) if free < headroom * HEADROOM_FACTOR) {
             return;
         }
     }
-    std::future::pending::<()>().await;
 }
 
 fn report(

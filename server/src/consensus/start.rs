@@ -163,7 +163,7 @@ impl Consensus {
             silenced.clone(),
             Arc::clone(&contact),
             Arc::clone(&election_pause),
-            Arc::clone(parts.log.log()),
+            (Arc::clone(parts.log.log()), Arc::clone(&shared.progress)),
         );
         let (forwarders, newest_term) = (network.forwarders.clone(), network.newest_term.clone());
         let raft = start_library(applier, network.clone(), &resources).await;

@@ -145,9 +145,13 @@ impl Compaction {
         }
         let (store, log) = (self.snapshots.clone(), Arc::clone(&self.log));
         let shrunk = tasks::blocking(move || retention::shrink(&store, &log, shortage));
-        // The next snapshot reports a failure of the disk.
-        let Ok(Ok(Some(shrunk))) = shrunk.await else {
-            return false;
+        let shrunk = match shrunk.await {
+            Ok(Ok(Some(shrunk))) => shrunk,
+            Ok(Err(error)) => {
+                self.progress.replace_if_damaged(&error);
+                return false;
+            }
+            _ => return false,
         };
         self.purge_log(shrunk.purge_up_to).await.ok();
         let Some(left) = shrunk.remainder else {

@@ -24,6 +24,7 @@ use openraft::raft::{
 use tokio::time::{Instant, timeout};
 
 use super::cold_start::ColdStart;
+use super::compaction::Progress;
 use super::election_pause::ElectionPause;
 use super::heartbeats::Heartbeats;
 use super::log_holds::LogHolds;
@@ -40,6 +41,7 @@ use crate::peers::wire::{Kind, SnapshotBegin, SnapshotChunk, SnapshotTaken, Vote
 use crate::peers::{Lane, PeerError, Peers, RpcLane};
 use crate::storage::StorageError;
 use crate::storage::log::Log;
+use crate::storage::snapshots::check_blocks;
 
 /// Bytes of a snapshot file in one frame.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -71,6 +73,7 @@ pub struct Network {
     pub(crate) forwarders: Forwarders,
     pub(crate) newest_term: NewestTerm,
     pub(crate) holds: Arc<LogHolds>,
+    compaction: Arc<Progress>,
 }
 
 impl Network {
@@ -81,7 +84,7 @@ impl Network {
         silenced: Silenced,
         contact: Arc<QuorumContact>,
         election_pause: Arc<ElectionPause>,
-        log: Arc<Log>,
+        (log, compaction): (Arc<Log>, Arc<Progress>),
     ) -> Self {
         Self {
             peers,
@@ -95,6 +98,7 @@ impl Network {
             forwarders: Forwarders::default(),
             newest_term: NewestTerm::default(),
             holds: Arc::default(),
+            compaction,
         }
     }
 
@@ -130,6 +134,7 @@ impl Network {
             heartbeats: Heartbeats::default(),
             search: self.search.clone(),
             holds: Arc::clone(&self.holds),
+            compaction: Arc::clone(&self.compaction),
         }
     }
 }
@@ -167,6 +172,7 @@ pub struct PeerClient {
     heartbeats: Heartbeats,
     search: LogSearch,
     holds: Arc<LogHolds>,
+    compaction: Arc<Progress>,
 }
 
 impl PeerClient {
@@ -196,6 +202,14 @@ impl PeerClient {
             return Err(NetworkError::new(&reason).into());
         }
         Ok(translate::vote_response(voted))
+    }
+
+    /// Checks a file that a follower has refused. Otherwise damage on this disk would be sent until the next snapshot is due.
+    async fn look_for_damage(&self, file: SnapshotData) {
+        let checked = crate::system::tasks::blocking(move || check_blocks(&file));
+        if let Ok(Err(error)) = checked.await {
+            self.compaction.replace_if_damaged(&error);
+        }
     }
 
     async fn send_snapshot(
@@ -264,6 +278,9 @@ impl PeerClient {
                 }
                 Kind::Failed => {
                     let reason = frame.decode().map_err(|error| broken(error.into()))?;
+                    if !sending {
+                        self.look_for_damage(file).await;
+                    }
                     return Err(PeerError::Failed { server, reason }.into());
                 }
                 _ => return Err(broken(frame.unexpected().into()).into()),

@@ -71,7 +71,7 @@ fn index_of(file: &SnapshotFile) -> u64 {
 }
 
 /// Deletes the oldest snapshots, until they and the log before the next one make up for the shortage. Returns `None` if that
-/// frees nothing.
+/// frees nothing. Fails with [`StorageError::Damaged`] rather than give up a configured snapshot for a damaged one.
 pub(crate) fn shrink(
     store: &SnapshotStore,
     log: &Log,
@@ -108,6 +108,10 @@ pub(crate) fn shrink(
         return Ok(None);
     }
     let (left, deleted) = all.split_at(oldest + 1);
+    if left.len() < shortage.kept && !deleted.is_empty() {
+        // Its last check may be a day old, and what is deleted now would make up for damage.
+        store.verify(&base)?;
+    }
     store.remove_all(deleted)?;
     let age = snapshots::age(all[oldest].path()).unwrap_or_default();
     Ok(Some(Shrunk {

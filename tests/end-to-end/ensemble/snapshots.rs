@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_tests::client::{Connection, PERSISTENT, create, set_data};
-use quorate_tests::disk::SmallDisk;
+use quorate_tests::disk::{SmallDisk, damage};
 use quorate_tests::ensemble::{Ensemble, PATIENCE};
 use quorate_tests::scene::{CUTS_LOG, Scene, play};
 use quorate_tests::server::Product;
@@ -236,6 +236,23 @@ fn a_follower_gives_up_its_history_for_a_snapshot_that_is_larger_than_its_own() 
     ensemble.kill(3);
     store(&ensemble, 7_000_000);
     replace_snapshots(&ensemble);
+    ensemble.start().unwrap();
+    assert!(installed(&ensemble) > 0, "{}", ensemble.log(3));
+}
+
+#[test]
+fn a_leader_replaces_a_snapshot_that_was_damaged_on_its_disk() {
+    let mut ensemble = led_by_the_first();
+    ensemble.start().unwrap();
+    ensemble.wait_for_leader(&[1]).unwrap();
+    ensemble.kill(3);
+    store(&ensemble, 1_000_000);
+    replace_snapshots(&ensemble);
+    let data_dir = ensemble.data_dir(1);
+    for index in snapshot_files(&data_dir).0 {
+        // The oldest one may have been deleted since.
+        damage(&data_dir.join(format!("snapshot-{index:020}.snap"))).ok();
+    }
     ensemble.start().unwrap();
     assert!(installed(&ensemble) > 0, "{}", ensemble.log(3));
 }

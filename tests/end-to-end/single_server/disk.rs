@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate_protocol::Request;
 use quorate_tests::client::{Connection, EPHEMERAL, create, get_data, set_data};
-use quorate_tests::disk::SmallDisk;
+use quorate_tests::disk::{SmallDisk, damage};
 use quorate_tests::ensemble::Launch;
 use quorate_tests::environment::isolated;
 use quorate_tests::loop_disk::{FileSystem, LoopDisk};
@@ -278,6 +278,80 @@ fn incompressible_data_that_does_not_grow_never_fills_a_disk_of_five_times_its_s
     node.start();
     let last = node.connect().ask(&get_data("/n0", false));
     assert_eq!(last.data(), Some(&value(ZNODES * 9)[..]));
+    // The disk goes first.
+    node.kill();
+}
+
+/// The snapshots in a directory, the oldest first.
+fn snapshots(data: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(data).unwrap().map(|it| it.unwrap().path());
+    let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snap");
+    let mut snapshots: Vec<_> = files.filter(is_snapshot).collect();
+    snapshots.sort();
+    snapshots
+}
+
+#[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
+fn older_snapshots_are_not_given_up_for_one_that_was_damaged_after_it_was_written() {
+    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    node = node.with("snapCount", "100");
+    let disk = SmallDisk::mount(64);
+    let data = disk.folder().join("data");
+    node.set_data_dir(&data);
+    node.start();
+    let mut client = node.connect_for(60_000);
+    client.ask(&create("/x", b"", 0));
+    // The server wants room for their full size, although a snapshot of them is small.
+    for number in 0..8 {
+        client.ask(&create(&format!("/n{number}"), &vec![7; 1_000_000], 0));
+    }
+    for number in 0..350 {
+        assert_eq!(client.ask(&set_data("/x", &value(number), -1)).code(), 0);
+    }
+    // A restart verifies the newest snapshot, and leaves none in progress.
+    node.kill();
+    node.start();
+    let newest = snapshots(&data).pop().unwrap();
+    damage(&newest).unwrap();
+    let free = rustix::fs::statvfs(&data).unwrap();
+    let free_mib = usize::try_from((free.f_bavail * free.f_frsize) >> 20).unwrap();
+    disk.take(free_mib - 1).unwrap();
+    // Either it is replaced, or it is the only one left.
+    until(|| match &snapshots(&data)[..] {
+        [_, .., last] if *last == newest => Err(node.log()),
+        _ => Ok(()),
+    });
+    node.kill();
+    node.start();
+    let last = node.connect().ask(&get_data("/x", false));
+    assert_eq!(last.data(), Some(&value(349)[..]));
+    // The disk goes first.
+    node.kill();
+}
+
+/// Otherwise the log is purged before the archive has it.
+#[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
+fn an_archive_on_another_disk_does_not_wait_for_its_interval_while_the_data_disk_is_nearly_full() {
+    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    let archive = node.folder().join("archive");
+    fs::create_dir(&archive).unwrap();
+    node = node.with("quorate.archiveDir", archive.to_str().unwrap());
+    node = node.with("quorate.archiveIntervalMs", "3600000");
+    let disk = SmallDisk::mount(9);
+    node.set_data_dir(&disk.folder().join("data"));
+    node.start();
+    let mut client = node.connect_for(60_000);
+    client.ask(&create("/x", b"", 0));
+    let first = until(|| newest_chunk(&archive).ok_or("nothing is archived"));
+    until(|| {
+        assert_eq!(client.ask(&set_data("/x", &value(0), -1)).code(), 0);
+        match newest_chunk(&archive).as_ref() > Some(&first) {
+            true => Ok(()),
+            false => Err(node.log()),
+        }
+    });
     // The disk goes first.
     node.kill();
 }

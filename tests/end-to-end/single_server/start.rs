@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use quorate_tests::client::{create, get_data, set_data};
+use quorate_tests::disk::damage;
 use quorate_tests::ensemble::copy_folder;
 use quorate_tests::prerequisites::{Need, require};
 use quorate_tests::process::run;
@@ -93,11 +94,6 @@ fn flip(path: &Path, offset: usize) {
     let mut bytes = fs::read(path).unwrap();
     bytes[offset] ^= 0x10;
     fs::write(path, bytes).unwrap();
-}
-
-fn flip_in_the_middle(path: &Path) {
-    let length = fs::read(path).unwrap().len();
-    flip(path, length / 2);
 }
 
 fn name(path: &Path) -> &str {
@@ -221,7 +217,7 @@ fn data_that_cannot_be_used_are_refused_with_the_reason() {
 
     // Without the beginning of the log, nobody can tell what was in the snapshots.
     let sentence = "damage that nothing makes up for is refused";
-    snapshots.iter().for_each(|file| flip_in_the_middle(file));
+    snapshots.iter().for_each(|file| damage(file).unwrap());
     refused(sentence, &[".snap", "damaged", "backup"]);
     remove(&snapshots);
     refused(sentence, &["snapshot", "missing"]);
@@ -256,7 +252,7 @@ fn a_damaged_newest_snapshot_is_made_up_for_by_an_older_one_and_the_log() {
     let snapshots = files(&node, ".snap");
     assert!(snapshots.len() > 1, "{snapshots:?}");
     let newest = snapshots.last().unwrap();
-    flip_in_the_middle(newest);
+    damage(newest).unwrap();
     node.start();
     let reply = node.connect().ask(&get_data("/kept", false));
     assert_eq!(reply.stat().unwrap().version, writes);

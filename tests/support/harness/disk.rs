@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -95,4 +96,12 @@ pub(crate) fn free(folder: &Path) -> io::Result<()> {
 
 fn ballast(folder: &Path) -> PathBuf {
     folder.join("ballast")
+}
+
+/// Inverts a byte in the middle of a file, in place.
+pub fn damage(path: &Path) -> io::Result<()> {
+    let file = File::options().read(true).write(true).open(path)?;
+    let (middle, mut byte) = (file.metadata()?.len() / 2, [0]);
+    file.read_exact_at(&mut byte, middle)?;
+    file.write_all_at(&[!byte[0]], middle)
 }

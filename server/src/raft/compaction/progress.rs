@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 
 use super::CompactionRules;
 use crate::raft::timings::LULL;
+use crate::storage::StorageError;
 
 /// A start applies a shorter log in well under a second.
 const LONG_LOG_BYTES: u64 = 64 << 20;
@@ -95,6 +96,18 @@ impl Progress {
     pub(crate) fn request(&self) {
         self.is_requested.store(true, Relaxed);
         self.due.notify_one();
+    }
+
+    /// Makes a routine snapshot due if reading the newest one has found damage. The next snapshot reports other failures of the disk.
+    pub(in crate::raft) fn replace_if_damaged(&self, error: &StorageError) {
+        if let StorageError::Damaged { path, offset, .. } = error {
+            tracing::error!(
+                path = %path.display(),
+                offset,
+                "this server's newest snapshot is damaged: taking a new one; check the disk"
+            );
+            self.request();
+        }
     }
 
     /// Makes an extra snapshot due, and resolves when an attempt to write one has ended.

@@ -23,7 +23,8 @@ use super::StorageError;
 use super::file::{Disk, File, write_all_at};
 use super::log::{EntryId, RESERVE_FILE};
 pub use format::SnapshotReader;
-use format::{BlockWriter, Summary, check_blocks};
+pub(crate) use format::check_blocks;
+use format::{BlockWriter, Summary};
 
 /// The number of snapshots to keep, including the newest: if one is damaged there is another.
 pub const SNAPSHOTS_KEPT: usize = 3;
