@@ -329,7 +329,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "With `false`, an empty server whose lines name only itself [skips the 5 s wait](guides/from-etcd.md#startup-and-readiness), \
              and listens for former peers while it serves."),
         key("etcd.newCluster", Switch, "false",
-            "Set by `quorate etcd` for `--initial-cluster-state=new`: as in etcd, a majority of empty members bootstraps without \
+            "Set by `quorate etcd` in the cluster state `new`: as in etcd, a majority of empty members bootstraps without \
              the rest. Other servers use [`quorate bootstrap`](guides/deploy.md#bootstrap-the-ensemble) for that."),
         key("etcd.gatewayEnabled", Switch, "true", "`false` disables the JSON gateway of the etcd port."),
         key("etcd.corsOrigins", Text, "",
