@@ -3,8 +3,8 @@
 //! The log is cut once a routine snapshot has been read back, and only up to the oldest snapshot that is kept: if the
 //! newest one turns out to be damaged, an older one and the log still give the same state. With
 //! only one snapshot nothing is cut, so that a server that is one entry behind gets that entry and
-//! not a whole snapshot, which would cost its clients their connections. The log after a snapshot in transit [stays](LogHolds) too.
-//! A nearly full disk [overrides](disk_pressure) all of that.
+//! not a whole snapshot, which would cost its clients their connections. The log after a snapshot in transit stays too.
+//! A nearly full disk overrides all of that.
 //!
 //! An extra snapshot deletes nothing, and is deleted itself with the next one of this run. It follows large deletes, which must not shorten
 //! the history from which they can be undone.
