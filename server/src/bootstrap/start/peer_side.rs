@@ -1,4 +1,5 @@
-//! A starting server and the others: it answers them from the first moment, and asks them how to begin.
+//! Peer connections during startup: responds to peers from the first moment, and queries them to
+//! decide how this server starts.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -41,21 +42,21 @@ use crate::storage::{DataDir, Identity, Joining};
 use crate::system::network::unix::Acceptor;
 use crate::system::tasks;
 
-/// How long the others may take to tell what they know of a server that starts with data.
+/// How long a server that starts with data waits for each peer's status response.
 const STATUS_PATIENCE: Duration = Duration::from_millis(500);
-/// How long a server whose ensemble was replaced waits before it asks again.
+/// How long a server whose ensemble was replaced waits before it queries its peers again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check whether peers have stopped connecting.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// This server's connections to the others.
+/// This server's peer port and its connections to peers.
 #[derive(Debug)]
 pub(crate) struct PeerSide {
     pub(crate) peers: Peers,
     environment: Environment,
     lines: ServerLines,
     server: u64,
-    /// Drawn at random at this start.
+    /// Identifies this process. Chosen at random at startup.
     pub(crate) run: u32,
     peer_admission: Arc<PeerAdmission>,
     port: Arc<PeerPort<Consensus>>,
@@ -63,14 +64,15 @@ pub(crate) struct PeerSide {
     serving: Vec<JoinHandle<()>>,
     /// When the port was opened.
     opened_at: Instant,
-    /// Set if this server has bootstrapped without listening for former peers first: until when it listens for them instead.
+    /// Set if this server bootstrapped without first listening for former peers: the time until
+    /// which it listens for them afterwards.
     listens_until: OnceLock<Instant>,
-    /// Closes the port if the start fails.
+    /// Closes the port if startup fails.
     _stop_with_us: DropGuard,
 }
 
 impl PeerSide {
-    /// Begins to answer other servers on these listeners.
+    /// Starts serving the peer port on `listeners`.
     pub(crate) fn new(
         config: &Settings,
         run: u32,
@@ -119,7 +121,7 @@ impl PeerSide {
         }
     }
 
-    /// Finds or founds this server's ensemble. `cluster` is the id in its data directory, or 0.
+    /// Finds or bootstraps this server's ensemble. `cluster` is the id in its data directory, or 0.
     pub(super) async fn decide(
         &self,
         config: &Settings,
@@ -141,8 +143,9 @@ impl PeerSide {
         let alone = (!self.has_others()).then(|| own_node(config));
         let is_begun = ledger.load()?.is_some();
         if alone.is_none() || !config.reconfig_enabled && config.this_member().is_some() {
-            // All listed servers may be empty, and found an ensemble before its real members have called. After a
-            // reconfig those may be a minority, whose candidates call less often than a leader.
+            // All listed servers may be empty, and could bootstrap a new ensemble before the
+            // members of the existing one have connected. After a reconfig, those members may be a
+            // minority, whose candidates connect less often than a leader.
             let first_call = match config.reconfig_enabled {
                 true => rollback_notice_within(config.heartbeat_ms),
                 false => leader_connects_within(config.heartbeat_ms),
@@ -152,12 +155,12 @@ impl PeerSide {
         if alone.is_some() && !is_begun {
             zookeeper.check_founding()?;
             check_wal()?;
-            // A member of an ensemble waits for the marker instead.
+            // An ensemble member waits for the bootstrap marker instead of failing.
             if !config.is_ensemble() {
                 may_found()?;
             }
-            // The record of the members may be missing, where the configuration is read-only. Peers get a chance to object.
-            // etcd's data lists its members itself.
+            // The members file may be missing if the configuration is read-only, so peers get a
+            // chance to object. Data from etcd contains its own member list.
             let is_of_etcd = matches!(zookeeper, ZookeeperData::Etcd(_));
             let may_have_had_peers =
                 config.reconfig_enabled && self.lines.get(self.server).is_some() && !is_of_etcd;
@@ -222,7 +225,8 @@ impl PeerSide {
         timeout_at(*until, contact).await.is_ok()
     }
 
-    /// Keeps this server from taking an unrelated one, at the address in its own line, for a copy of itself.
+    /// Removes this server's own address from the address book, so that an unrelated server at that
+    /// address is not mistaken for a copy of this one.
     pub(super) fn forget_own_address(&self) {
         let mut addresses = self.lines.addresses();
         addresses.remove(&self.server);
@@ -252,9 +256,10 @@ impl PeerSide {
         self.peer_admission.exchange()
     }
 
-    /// Resolves when no server with data has connected for [`QUIET_PERIOD`]: otherwise there would be two
-    /// ensembles for the same clients. Running servers connect several times a second. `advice`
-    /// says what to do about one that does.
+    /// Resolves when no server with data has connected for [`QUIET_PERIOD`].
+    ///
+    /// Starting earlier could create two ensembles for the same clients. Running servers connect
+    /// several times a second. If one does, `advice` is logged to tell the operator what to do.
     pub(crate) async fn until_quiet(&self, advice: &str) {
         let (begun, mut log) = (Instant::now(), WaitLog::new());
         loop {
@@ -269,9 +274,11 @@ impl PeerSide {
         }
     }
 
-    /// Asks the others whether the leader knows of acknowledged entries that this server's disk does not have, or
-    /// ZooKeeper has gone on from them elsewhere. If another server has continued the ensemble's data as a new one,
-    /// this waits until that server is gone.
+    /// Compares this server's data with the status of its peers, and decides how to start.
+    ///
+    /// Detects acknowledged entries that are missing from this server's disk, and a ZooKeeper
+    /// ensemble that has continued from this data elsewhere. If another server has created a new
+    /// ensemble from this ensemble's data, waits for as long as that server supersedes this one.
     ///
     /// # Errors
     ///
@@ -284,7 +291,7 @@ impl PeerSide {
     ) -> Result<Next, StartError> {
         let identity = data.identity;
         let last = data.log.state().last.map(|last| last.index);
-        // The server that continues the data, once it has said so.
+        // The server that has reported a new ensemble created from this data.
         let mut successor: Option<u64> = None;
         let mut log = WaitLog::new();
         let mut own = self.exchange().party();
@@ -354,7 +361,7 @@ impl PeerSide {
         zxids.max().filter(|_| is_over)
     }
 
-    /// Judges all other processes that respond immediately.
+    /// Requests the status of all other processes, and classifies those that respond in time.
     async fn ask_others(&self, own: &Party) -> Vec<(Verdict, ServerStatus)> {
         let asked = StatusAsked {
             server: self.server,
@@ -362,7 +369,7 @@ impl PeerSide {
             run: self.run,
             zookeeper_zxid: None,
         };
-        // Including this server's own address, where another process may answer.
+        // Includes this server's own address, where another process may respond.
         let listed = self.lines.servers().map(|id| (id, self.peers.clone()));
         let reported = self.exchange().reported(own.ensemble);
         let reported = reported.and_then(|it| ServerLines::parse(&it.lines));
@@ -396,7 +403,7 @@ impl PeerSide {
         self.peer_admission.set_identity(identity);
     }
 
-    /// Begins to serve other servers' requests.
+    /// Starts serving the requests of admitted peers.
     pub(crate) fn open(&self, consensus: &Arc<Consensus>) {
         let view: Weak<Consensus> = Arc::downgrade(consensus);
         let view: Weak<dyn EnsembleView> = view;
@@ -404,7 +411,7 @@ impl PeerSide {
         self.port.open(Arc::clone(consensus));
     }
 
-    /// Closes all connections of other servers.
+    /// Closes the peer port and all incoming peer connections.
     pub(crate) async fn close(&mut self) {
         self.stop.cancel();
         for serving in self.serving.drain(..) {
@@ -415,10 +422,10 @@ impl PeerSide {
     }
 }
 
-/// The node of a server that is the whole ensemble.
+/// Returns the membership node of a server that is the only member.
 fn own_node(config: &Settings) -> PeerNode {
     let mut node = config.this_member().map(PeerNode::of).unwrap_or_default();
-    // As in ZooKeeper, clients of a single server see no members.
+    // As in ZooKeeper, clients of a standalone server see no members.
     if !config.is_ensemble() {
         node.line.clear();
     }
