@@ -1,8 +1,8 @@
-//! One client connection, as the protocol has it: bytes come in, and [`Step`]s say what to do for them.
+//! The protocol state machine of one client connection: turns input bytes into [`Step`]s.
 //!
-//! No I/O, no clock, no tasks: `task.rs` moves the bytes and takes the steps. Requests are read in their
-//! order. Those that this server answers by itself are gathered, to be answered together; one that needs
-//! the log or a majority is a step of its own, and what was gathered is answered before it.
+//! This module uses no I/O, clock or tasks; `task.rs` moves the bytes and executes the steps.
+//! Requests are decoded in order. Those that this server can answer locally are batched. A request
+//! that needs the log or a quorum is a separate step, and the batch is answered before it.
 
 use std::sync::Arc;
 
@@ -28,53 +28,53 @@ use crate::security::authentication::sasl::{Exchange, SaslError};
 use crate::security::authentication::{Proved, Refused};
 use crate::system::network::tls::CertificateDer;
 
-/// What one connection may prove itself to be. Each of its writes carries all of it through the log,
-/// and each check of a permission compares all of it.
+/// Limits on the identities of one connection. Each of its writes carries all of them through the
+/// log, and each permission check compares all of them.
 const IDENTITIES_MAX: usize = 32;
 const IDENTITIES_BYTES_MAX: usize = 8 * 1024;
 
-/// So many paths of a list of watches are brought back in one turn: about a millisecond's work.
+/// The number of watch paths restored in one turn: about a millisecond of work.
 const WATCHES_PER_TURN: usize = 2_000;
 
 /// The length of a request's header on the wire.
 const HEADER_BYTES: usize = 8;
 
-/// What the server has to do for a client.
+/// An action that the connection task must perform for the client.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Answer a four-letter word, which stays in the input, and close.
     Word(Word, Option<i64>),
-    /// Open or resume a session. The request had so many bytes.
+    /// Open or resume a session. The second field is the request's size in bytes.
     Connect(ConnectRequest, usize),
     /// Check a request against the limits, and then pass it to [`Core::dispatch`] or [`Core::refuse`].
     Check(Box<Routed>),
-    /// Put a command into the log.
+    /// Propose a command to the log.
     Propose {
         received: Received,
         op: OpCode,
         action: Action,
-        /// About how long the command will be.
+        /// The approximate size of the command.
         payload_bytes: usize,
     },
-    /// Answer once a majority has confirmed that the leader leads, which proves that the session lives.
+    /// Respond once a quorum has confirmed the leader, which proves that the session is alive.
     Confirm {
         session: SessionId,
         reply: LocalReply,
-        /// The reply tells of the state, so what was committed has to be applied first.
+        /// The reply exposes state, so all committed entries must be applied first.
         sees_state: bool,
     },
-    /// Have the leader change the members, and answer then.
+    /// Ask the leader to change the membership, then respond.
     Reconfig {
         reply: LocalReply,
         request: request::Reconfig,
     },
-    /// Have [`Core::log_in`] take a token of SASL, which needs a random number.
+    /// Pass a SASL token to [`Core::log_in`], which also needs a random number.
     Sasl { received: Received, token: Bytes },
-    /// The client has tried to prove who it is: judge events by what it has proved by now.
+    /// The client has attempted to authenticate: check events against its current identities.
     Judged(Attempt),
 }
 
-/// A request that has been decoded, and not yet acted on.
+/// A request that has been decoded but not yet dispatched.
 #[derive(Debug)]
 pub(super) struct Routed {
     session: SessionId,
@@ -83,48 +83,48 @@ pub(super) struct Routed {
     pub(super) route: Route,
 }
 
-/// What came of a client's attempt to prove who it is. The answer is among the replies.
+/// The outcome of an authentication attempt. The response is already queued in the replies.
 #[derive(Debug)]
 pub(super) struct Attempt {
     /// `digest`, `sasl`, `x509`, or `other`.
     pub(super) scheme: &'static str,
-    /// Whom the client has named, where that is known.
+    /// The user name that the client gave, if known.
     pub(super) user: Option<String>,
-    /// Whether it had to know a secret, so that somebody could try many.
+    /// Whether the attempt tested a secret, and so could be part of a brute-force attack.
     pub(super) was_guess: bool,
-    /// Whether it has proved nothing, or the wrong secret, or too much.
+    /// Whether the credentials were missing or wrong, or exceeded the limits on identities.
     pub(super) has_failed: bool,
-    /// What was wrong with its login.
+    /// Why the SASL login failed.
     pub(super) fault: Option<SaslError>,
 }
 
-/// What is known of a request, whatever it asks for.
+/// Metadata common to all request types.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Received {
     pub(super) xid: Xid,
     pub(super) since_us: u64,
     pub(super) bytes: usize,
-    /// Whether large replies have to wait for room.
+    /// Whether the send budget or memory is low, so that large replies must wait.
     is_short: bool,
 }
 
-/// What a connection has room for.
+/// A connection's remaining capacity for requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     pub(super) requests: usize,
     pub(super) bytes: usize,
-    /// Whether large replies have to wait.
+    /// Whether the send budget or memory is low, so that large replies must wait.
     pub(super) is_short: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Nothing has come yet: a four-letter word or a connect request may.
+    /// Waiting for a four-letter word or a connect request.
     Greeting,
-    /// The session command is in the log's hands; what follows waits in the input.
+    /// The command that opens the session is in flight. Later requests wait in the input.
     Opening,
     Open(SessionId),
-    /// The client has asked to close its session; what follows is not looked at.
+    /// The session or connection is closing. Further input is discarded.
     Closing,
 }
 
@@ -133,15 +133,16 @@ pub(super) struct Core {
     settings: Arc<ConnectionSettings>,
     codec: FrameCodec,
     phase: Phase,
-    /// What the client has proved; later requests carry it.
+    /// The client's authenticated identities, which later requests carry.
     identities: Arc<[Id]>,
     sasl: Exchange,
-    /// The client has failed to log in by SASL, and was allowed to stay. That is granted once: some clients, such as
-    /// kazoo, take the empty answer that says so for a reason to go on, and would for ever.
+    /// The client failed a SASL login and was allowed to stay connected. This is allowed only once:
+    /// some clients, such as kazoo, take the empty response as a reason to continue, and would loop
+    /// forever.
     stays_as_nobody: bool,
-    /// The session is this server's own, for reading without a majority.
+    /// The session is local to this server, and serves reads without a quorum.
     is_read_only: bool,
-    /// Requests that this server answers by itself, in their order, to be answered together.
+    /// Requests that this server answers locally, in order, to be processed as one batch.
     pub(super) replies: Vec<LocalReply>,
     /// Operators have set limits, so requests need a [`Step::Check`].
     pub(super) has_limits: bool,
@@ -166,7 +167,7 @@ impl Core {
         &self.identities
     }
 
-    /// The session that is open.
+    /// Returns the session if it is open.
     pub(super) fn session(&self) -> Option<SessionId> {
         match self.phase {
             Phase::Open(session) => Some(session),
@@ -174,54 +175,53 @@ impl Core {
         }
     }
 
-    /// Whether the client has said nothing that was understood yet.
+    /// Returns true while the connection waits for a four-letter word or a connect request.
     pub(super) fn is_greeting(&self) -> bool {
         self.phase == Phase::Greeting
     }
 
-    /// The client has shown this certificate, which the port trusts. Returns whether it says who the client is.
+    /// Adds the identities of a client certificate that the port trusts. Returns true if the
+    /// certificate identifies the client.
     pub(super) fn on_certificate(&mut self, certificate: Option<CertificateDer<'static>>) -> bool {
         let rules = &self.settings.authentication;
         let proved = certificate.map(|certificate| rules.certificate_identities(&certificate));
         let proved = proved.unwrap_or_default();
-        // A subject of many kilobytes is nobody.
+        // A subject that exceeds the size limit yields no identity.
         !proved.is_empty() && self.add_identities(proved).is_ok()
     }
 
-    /// Whether the session command is under way.
+    /// Returns true while the command that opens the session is in flight.
     pub(super) fn is_opening(&self) -> bool {
         self.phase == Phase::Opening
     }
 
-    /// The session command is under way.
     pub(super) fn on_opening(&mut self) {
         self.phase = Phase::Opening;
     }
 
-    /// The session is open.
     pub(super) fn on_open(&mut self, session: SessionId) {
         self.phase = Phase::Open(session);
     }
 
-    /// A session is open that only this server knows.
+    /// Records that a read-only session is open, which only this server knows about.
     pub(super) fn on_open_read_only(&mut self, session: SessionId) {
         self.is_read_only = true;
         self.phase = Phase::Open(session);
     }
 
-    /// Nothing more is read.
+    /// Discards all further input.
     pub(super) fn on_closing(&mut self) {
         self.phase = Phase::Closing;
     }
 
-    /// The length of the request that comes next, with its prefix.
+    /// Returns the length of the next request, including its length prefix.
     pub(super) fn announced_request(&self, input: &[u8]) -> Option<usize> {
         self.session()?;
         let announced = i32::from_be_bytes(*input.first_chunk::<LENGTH_BYTES>()?);
         Some(LENGTH_BYTES + usize::try_from(announced).ok()?)
     }
 
-    /// The same, if that request is long.
+    /// Returns the length of the next request if it exceeds `LONG_REQUEST_BYTES`.
     pub(super) fn long_request(&self, input: &[u8]) -> Option<usize> {
         let bytes = self.announced_request(input);
         bytes.filter(|bytes| *bytes > LENGTH_BYTES + LONG_REQUEST_BYTES)
@@ -239,11 +239,11 @@ impl Core {
         }
     }
 
-    /// Takes requests off the input, up to one that asks for a step, or for as long as there is room.
+    /// Consumes requests from the input until one needs a step or `room` is exhausted.
     ///
     /// # Errors
     ///
-    /// The client does not keep to the protocol.
+    /// The client has violated the protocol.
     pub(super) fn next(
         &mut self,
         input: &mut BytesMut,
@@ -269,7 +269,8 @@ impl Core {
                     if step.is_some() {
                         return Ok(step);
                     }
-                    // Nobody is left to wait: without an answer here, or a step that leads to one, the connection ends.
+                    // Never leave a client waiting: a request with neither a reply nor a step ends
+                    // the connection.
                     if self.replies.len() == answers {
                         return Err(Disconnect::Malformed);
                     }
@@ -287,7 +288,8 @@ impl Core {
         }
     }
 
-    /// Refuses a long request by its header if the client has yet to log in, and ends the connection.
+    /// Rejects a long request from its header alone if the client must authenticate first, and ends
+    /// the connection. Returns true if it did.
     fn refuses_unread(&mut self, input: &mut BytesMut, since_us: u64) -> bool {
         if self.long_request(input).is_none()
             || self.settings.authentication.lets_in(&self.identities)
@@ -329,7 +331,7 @@ impl Core {
             Some(Greeting::Word(word, number)) => Ok(Some(Step::Word(word, number))),
             Some(Greeting::Frame(frame)) => {
                 self.codec = FrameCodec::new(self.settings.frame_bytes_max);
-                // What follows these is framed in another way.
+                // ClickHouse Keeper's handshakes, after which the framing differs.
                 if matches!(frame.first_chunk(), Some([0, 0, 0, 11 | 12])) {
                     return Err(Disconnect::KeeperHandshake);
                 }
@@ -369,7 +371,7 @@ impl Core {
         };
         let request = match Request::decode(op, &frame[HEADER_BYTES..]) {
             Ok(request) => request,
-            // A client that cannot even say who it is gets no answer, as in ZooKeeper.
+            // As in ZooKeeper, a malformed authentication request gets no response.
             Err(_) if matches!(op, OpCode::Auth | OpCode::Sasl) => {
                 return Err(Disconnect::Malformed);
             }
@@ -480,7 +482,7 @@ impl Core {
         Ok(None)
     }
 
-    /// Answers without a majority: what only needs this server's copy is given.
+    /// Serves a request of a read-only session, from this server's local state only.
     fn without_majority(
         &mut self,
         received: Received,
@@ -489,7 +491,7 @@ impl Core {
     ) -> Result<Option<Step>, Disconnect> {
         let request = match route {
             Route::Local(request) => request,
-            // There is no leader who could know.
+            // There is no leader to report the session's activity to.
             Route::Touch(_) => LocalRequest::Known(Response::Empty),
             Route::Auth(auth) => return self.authenticate(received, op, &auth),
             Route::Sasl(token) => return Ok(Some(Step::Sasl { received, token })),
@@ -507,17 +509,17 @@ impl Core {
         Ok(None)
     }
 
-    /// Has this server answer by itself, behind the requests before.
+    /// Queues a request to be answered locally, after all earlier requests.
     fn answer(&mut self, received: Received, op: Option<OpCode>, request: LocalRequest) {
         let reply = self.reply(received, op, request);
         if self.replies.capacity() == 0 {
-            // As for those that are pending.
+            // Allocate only one slot at first, as the queue of pending replies does.
             self.replies.reserve_exact(1);
         }
         self.replies.push(reply);
     }
 
-    /// Refuses a request, behind the answers to those before.
+    /// Queues an error response, after the responses to earlier requests.
     pub(super) fn refuse(&mut self, received: Received, op: OpCode, error: ErrorCode) {
         self.answer(received, Some(op), LocalRequest::Refused(error));
     }
@@ -536,8 +538,8 @@ impl Core {
         self.answer(received, Some(op), request);
     }
 
-    /// Refuses a request that exceeds a limit. Clients ignore an error of `SetWatches`, and would wait for events that never
-    /// come, so that also ends the connection.
+    /// Refuses a request that exceeds a limit. A refused `SetWatches` also ends the connection,
+    /// because clients ignore its error and would wait for events that never come.
     pub(super) fn refuse_by_limit(&mut self, routed: &Routed, error: ErrorCode) {
         match routed.route {
             Route::Local(LocalRequest::SetWatches(_)) => {
@@ -559,10 +561,10 @@ impl Core {
         }
     }
 
-    /// A long list takes many turns.
+    /// Queues a `SetWatches` request, split into parts so that a long list takes several turns.
     fn set_watches(&mut self, received: Received, op: OpCode, request: SetWatches2) {
         let (parts, last) = split(request);
-        // The last of them counts for all.
+        // The last part accounts for the size of the whole request.
         let part_of = Received {
             bytes: 0,
             ..received
@@ -582,13 +584,13 @@ impl Core {
         self.answer(received, Some(op), LocalRequest::Known(identities));
     }
 
-    /// Refuses a request, and looks at none that comes after it.
+    /// Refuses a request, discards all later ones, and ends the connection.
     fn refuse_finally(&mut self, received: Received, error: ErrorCode, reason: Disconnect) {
         self.answer(received, None, LocalRequest::RefusedFinally(error, reason));
         self.phase = Phase::Closing;
     }
 
-    /// Adds to what the client has proved, or refuses and ends the connection.
+    /// Handles an `Auth` request: adds the client's identities, or refuses and ends the connection.
     fn authenticate(
         &mut self,
         received: Received,
@@ -627,7 +629,7 @@ impl Core {
                 let reason = Disconnect::AuthFailed;
                 self.refuse_finally(received, ErrorCode::AuthFailed, reason);
             }
-            // An answer would keep the client from trying another server.
+            // A response would keep the client from trying another server.
             Err(Refused::OtherEnsemble) => return Err(Disconnect::OtherEnsemble),
         }
         Ok(Some(Step::Judged(attempt)))
@@ -638,8 +640,8 @@ impl Core {
         self.sasl.starts_kerberos(token)
     }
 
-    /// Takes the next token of SASL. `random` must be new each time. Returns what has come of it at the end of an
-    /// exchange.
+    /// Processes the next SASL token, and returns the outcome if the exchange has ended. `random`
+    /// must be fresh for each call.
     pub(super) fn log_in(
         &mut self,
         received: Received,
@@ -679,7 +681,7 @@ impl Core {
                 }
             }
             Err(error) => {
-                // As in ZooKeeper, which has no other answer where there are no users.
+                // As in ZooKeeper, a client always stays connected if no users are configured.
                 let may_stay = rules.tolerates_sasl_failures() || error == SaslError::NoUsers;
                 attempt.user = error.user();
                 attempt.fault = Some(error);
@@ -691,8 +693,8 @@ impl Core {
                 Disconnect::AuthFailed
             }
         };
-        // Also where SASL is required. ZooKeeper's other code for that is no end of a login to kazoo, whose thread
-        // dies of it.
+        // Use `AuthFailed` even if SASL is required. kazoo does not recognize ZooKeeper's code for
+        // that case as the end of a login, and its thread dies.
         let refusal = LocalRequest::RefusedFinally(ErrorCode::AuthFailed, reason);
         self.answer(received, Some(OpCode::Sasl), refusal);
         self.phase = Phase::Closing;
@@ -704,7 +706,6 @@ impl Core {
         self.answer(received, Some(OpCode::Sasl), LocalRequest::Known(answer));
     }
 
-    /// Adds to what the client has proved.
     fn add_identities(&mut self, proved: Vec<Id>) -> Result<(), Disconnect> {
         let mut identities = self.identities.to_vec();
         for id in proved {
@@ -723,8 +724,8 @@ impl Core {
         Ok(())
     }
 
-    /// Whether an ACL names users of the scheme `digest`, by which nobody can authenticate here. The other servers need not
-    /// have the same setting, so they are not asked.
+    /// Returns true if the write's ACL uses the `digest` scheme although it is disabled here. Peers
+    /// may have a different setting, so the check is local.
     fn names_digest_in_vain(&self, write: &Write) -> bool {
         self.settings.authentication.digest_disabled() && write.names_scheme("digest")
     }
@@ -741,7 +742,7 @@ pub(super) fn ends_between_requests(mut input: &[u8]) -> bool {
     input.is_empty()
 }
 
-/// What a client sends may be anything.
+/// Maps the scheme, which is arbitrary client input, to one of a fixed set of names.
 fn known_scheme(scheme: Option<&str>) -> &'static str {
     match scheme {
         Some("digest") => "digest",
@@ -751,13 +752,13 @@ fn known_scheme(scheme: Option<&str>) -> &'static str {
     }
 }
 
-/// Whether a client begins a TLS handshake.
+/// Returns true if the input begins with a TLS handshake record.
 fn is_tls(input: &[u8]) -> bool {
     const HANDSHAKE: [u8; 2] = [0x16, 3];
     input.starts_with(&HANDSHAKE)
 }
 
-/// Pairs of scheme and user, without what would let others impersonate.
+/// Returns pairs of scheme and user, without password digests, which would allow impersonation.
 fn who_am_i(identities: &[Id]) -> Vec<(String, String)> {
     identities
         .iter()
@@ -771,7 +772,7 @@ fn who_am_i(identities: &[Id]) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Cuts lists of watches into parts of [`WATCHES_PER_TURN`] paths each, and what is left of them.
+/// Splits the watch lists into parts of [`WATCHES_PER_TURN`] paths each, and the remainder.
 fn split(mut request: SetWatches2) -> (Vec<SetWatches2>, SetWatches2) {
     let relative_zxid = request.relative_zxid;
     let mut parts = Vec::new();

@@ -1,7 +1,8 @@
-//! The task of one client connection: it moves bytes, and does what the core says.
+//! The task of one client connection: performs the I/O and executes the steps from the core.
 //!
-//! It alone owns the socket, and sends what the [`Outbox`] holds, many frames in one system call. Dropping a
-//! connection does not end its session; only expiry or a close request does.
+//! The task is the socket's only owner, and sends the contents of the [`Outbox`], many frames per
+//! system call. Dropping a connection does not end its session; only expiry or a close request
+//! does.
 //!
 //! Whenever the connection has capacity for another request, the task takes it from the input buffer if it is there, and
 //! reads the socket only if it is not. So no request waits for more input, and the buffer holds at most two reads.
@@ -37,17 +38,18 @@ use crate::serving::memory::Allowance;
 use crate::system::network::{ReadHalf, WriteHalf, tls};
 use crate::traffic::Protocol;
 
-/// Room made for input when there is some: little for a connection that says little, and four times as much
-/// whenever it was used up.
+/// Bounds on the size of a read. The size starts small, for quiet connections, and quadruples
+/// whenever a read fills the buffer.
 const READ_BYTES_MIN: usize = 1024;
 const READ_BYTES_MAX: usize = 64 * 1024;
 /// The read size before the handshake. A peer that sends half a handshake holds this buffer until it times out.
 const GREETING_READ_BYTES: usize = 256;
 
-/// A client that asks so often without a write is no writer that looks first, as in a lock or a counter.
+/// A client with more consecutive reads than this counts as a reader, rather than as a writer that
+/// reads first, as in a lock or a counter.
 const READS_OF_A_WRITER_MAX: usize = 8;
 
-/// One socket, and what is under way on it.
+/// One client connection and its requests in flight.
 #[derive(Debug)]
 pub(in crate::clients) struct Connection {
     shared: Arc<Shared>,
@@ -56,17 +58,17 @@ pub(in crate::clients) struct Connection {
     input: BytesMut,
     /// No request has been taken since the last read, which touched the session.
     is_input_fresh: bool,
-    /// Room made before the next read.
+    /// The buffer space to reserve for the next read.
     read_bytes: usize,
     /// The size of the allocation behind `input`.
     buffer_bytes: usize,
     charge: BufferCharge,
-    /// Room for the request that is being read, or has been and waits.
+    /// The memory reservation for the request that is being read or is waiting.
     reservation: Reservation,
-    /// Whether that request is long.
+    /// Whether the reserved request is long.
     is_long: bool,
     allowance: Allowance,
-    /// Until when its writes may wait for a snapshot that is short of memory.
+    /// Until when this connection's writes may wait for a snapshot that is short of memory.
     memory_deadline: Option<Instant>,
     output: BytesMut,
     /// The bytes that were sent from `output`, and still take memory in it.
@@ -74,9 +76,9 @@ pub(in crate::clients) struct Connection {
     patience: Patience,
     /// How many commands this connection has proposed.
     sequence: u64,
-    /// How many requests this server has answered by itself since the last of them.
+    /// The number of requests answered locally since the last proposal.
     reads: usize,
-    /// A command that waits for room in the log's queue.
+    /// A command that waits for capacity in the log's queue.
     held: Option<Held>,
     gate: Gate,
     /// A request that waits for a rate limit, and until when.
@@ -86,13 +88,13 @@ pub(in crate::clients) struct Connection {
     admission: Admission,
     /// When the command that opens or resumes the session was created, until it is applied.
     opening_since: Option<Instant>,
-    /// Notes that the session shows life.
+    /// Records the session's activity.
     heartbeat: Option<Arc<SessionHeartbeat>>,
     end: Option<End>,
 }
 
 impl Connection {
-    /// `input` has been read already.
+    /// Creates a connection. `input` holds the bytes that were already read from the socket.
     pub(in crate::clients) fn new(
         shared: Arc<Shared>,
         outbox: Arc<Outbox>,
@@ -147,7 +149,7 @@ impl Connection {
         self.input = BytesMut::new();
         self.reservation = Reservation::default();
         self.charge.set(0);
-        // Others would wait for it behind a client that is only to read on for a moment.
+        // Release the admission now, or other connections would wait while this one lingers.
         self.admission = Admission::default();
         (self.held, self.large_write) = (None, None);
         if matches!(self.end, Some(End::AfterFlush(_) | End::AfterAnswers(_))) {
@@ -163,7 +165,7 @@ impl Connection {
         stop: &CancellationToken,
     ) -> Disconnect {
         let shared = Arc::clone(&self.shared);
-        // Once: each new one gets in line with those of all other connections.
+        // Created once: each new future registers in a list that all connections share.
         let stopped = stop.cancelled();
         tokio::pin!(stopped);
         loop {
@@ -191,19 +193,20 @@ impl Connection {
             tokio::pin!(send_room);
             let was_put_back = self.outbox.lock().pending.was_put_back();
             if was_put_back {
-                // Before the next look, or what others read in between goes unnoticed.
+                // Register before the next check, or capacity released in between would go
+                // unnoticed.
                 send_room.as_mut().enable();
             }
-            // All was sent, so there is room for answers that were parked.
+            // All output was sent, so there is capacity for parked replies.
             if self.output.is_empty() && self.outbox.lock().has_ready_reply() {
-                // They may take long, and others have waited for this thread meanwhile.
+                // They may be slow to produce, and other tasks are waiting for this thread.
                 tokio::task::yield_now().await;
                 continue;
             }
             if self.held.is_some() && self.propose_held() {
                 continue;
             }
-            // Whatever it waits for now, others have their turn meanwhile.
+            // Release the admission turn to other connections before waiting.
             self.admission.pass();
             let overdue = self.account_for_input();
             let due = self.delayed.as_ref().map(|(due, _)| *due);
@@ -281,8 +284,8 @@ impl Connection {
         }
     }
 
-    /// Finds out whether more input waits in the socket, by reading it. Returns true if there was some. The end of the
-    /// input or an error is met again by the next read.
+    /// Reads the socket without waiting, to detect a backlog. Returns true if it read any input.
+    /// The end of the input or an error is left for the next read to report.
     fn probe_backlog(&mut self, reader: &mut ReadHalf) -> bool {
         let read_bytes = self.next_read_bytes();
         match reader.receive(&mut self.input, read_bytes).now_or_never() {
@@ -297,14 +300,14 @@ impl Connection {
         true
     }
 
-    /// Whether the client has been sent all that it can be sent.
+    /// Returns true if all output was sent and no reply is pending.
     fn is_drained(&self) -> bool {
         self.output.is_empty() && self.outbox.lock().pending.count() == 0
     }
 
-    /// Sends what can be sent without waiting, and says whether the connection is over.
+    /// Sends as much as possible without waiting. Returns the reason if the connection has ended.
     fn send_ready(&mut self, writer: &WriteHalf) -> Option<Disconnect> {
-        // Asked for apart: a socket that takes nothing keeps the output from becoming empty.
+        // Checked separately: the output never becomes empty if the socket is blocked.
         if let Some(reason) = self.outbox.cut_for() {
             return Some(reason);
         }
@@ -330,13 +333,14 @@ impl Connection {
                     self.output.advance(bytes);
                     self.on_sent(bytes);
                 }
-                // The select above waits until the socket takes more, or reports the error.
+                // The `select!` in `serve` waits until the socket is writable, or reports the
+                // error.
                 Err(_) => return None,
             }
         }
     }
 
-    /// So much of the output has gone.
+    /// Accounts for `bytes` of output that were written to the socket.
     fn on_sent(&mut self, bytes: usize) {
         let is_all = self.output.is_empty();
         self.sent_bytes = if is_all { 0 } else { self.sent_bytes + bytes };
@@ -391,7 +395,7 @@ impl Connection {
         self.held.is_some() || self.delayed.is_some() || self.large_write.is_some()
     }
 
-    /// Whether there is room for what more requests would bring with them.
+    /// Returns true if the connection has capacity for another request and its reply.
     fn may_take(&self) -> bool {
         let must_wait = self.holds_request() || self.reservation.waits();
         if self.end.is_some() || must_wait || self.core.is_opening() {
@@ -404,7 +408,8 @@ impl Connection {
             && !inner.is_congested()
     }
 
-    /// Why the connection ends now, if it does. `overdue` is as from [`Self::account_for_input`].
+    /// Returns the reason to disconnect if a deadline has expired. `overdue` comes from
+    /// [`Self::account_for_input`].
     fn on_deadline(&mut self, overdue: Option<Instant>) -> Option<Disconnect> {
         let now = Instant::now();
         let budget = self.reserved_budget(&self.shared);
@@ -421,7 +426,7 @@ impl Connection {
     }
 }
 
-/// Cancel safe.
+/// Waits for the turn of the held command, if any. Cancel safe.
 async fn wait_for_turn(held: &mut Option<Held>) {
     if let Some(held) = held {
         held.submission.wait_for_turn().await;
