@@ -1,4 +1,5 @@
-//! Who clients may prove to be, who has to, and what is written down of it: `authProvider.*`, `enforce.auth.*`, `audit.enable` and their like.
+//! Settings for client authentication and auditing: `authProvider.*`, `enforce.auth.*`,
+//! `audit.enable` and related keys.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -18,50 +19,51 @@ const NO_TLS: &str = "no client could authenticate with x509 because no client p
 const NO_CERTIFICATES_ASKED: &str = "no client could authenticate with x509 because client certificates are not requested: remove \
      ssl.clientAuth=none";
 
-/// The schemes besides `ip`, and what is required of clients.
+/// The enabled authentication schemes besides `ip`, and those that clients must use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthenticationConfig {
     /// `DigestAuthenticationProvider.enabled=false`.
     pub digest_disabled: bool,
     /// `DigestAuthenticationProvider.digestAlg`, default SHA1.
     pub digest_algorithm: DigestAlgorithm,
-    /// What the section of the `java.security.auth.login.config` says: who may log in by SASL. `None`:
-    /// SASL is not served.
+    /// The SASL users and passwords from the `java.security.auth.login.config` file. `None`
+    /// disables SASL logins with a password.
     pub sasl_users: Option<Vec<(String, Secret)>>,
-    /// ACLs may name SASL users: there are some, or an `authProvider.N` asks for it.
+    /// ACLs may name SASL users, because users are defined or an `authProvider.N` enables SASL.
     pub sasl_enabled: bool,
-    /// `superUser` and `superUser.N`: SASL users whom no ACL restricts.
+    /// `superUser` and `superUser.N`: SASL users that bypass all ACLs.
     pub sasl_superusers: BTreeSet<String>,
-    /// `allowSaslFailedClients`, default false: who fails to log in by SASL may stay, as nobody.
+    /// `allowSaslFailedClients`, default false: a client that fails a SASL login stays connected,
+    /// unauthenticated.
     pub sasl_failures_allowed: bool,
-    /// An `authProvider.N` asks for identities from certificates. Where clients come by TLS they have them anyway.
+    /// An `authProvider.N` enables certificate identities. TLS clients have them regardless.
     pub x509_enabled: bool,
-    /// `X509AuthenticationProvider.superUser`: the subject of a certificate whom no ACL restricts.
+    /// `X509AuthenticationProvider.superUser`: the certificate subject that bypasses all ACLs.
     pub x509_superuser: Option<String>,
-    /// Clients may say which ensemble they look for: there is an `ensembleAuthName`, or an `authProvider.N` asks for
-    /// it.
+    /// Clients may name the ensemble that they expect, because `ensembleAuthName` is set or an
+    /// `authProvider.N` enables it.
     pub ensemble_enabled: bool,
-    /// `ensembleAuthName`: what this ensemble may be called; `None` is any name.
+    /// `ensembleAuthName`: the accepted names of this ensemble; `None` accepts any name.
     pub ensemble_names: Option<BTreeSet<String>>,
-    /// `sessionRequireClientSASLAuth`, or `enforce.auth.enabled` with `enforce.auth.schemes`: a client has to have
-    /// an identity of one of these schemes. Empty: of none.
+    /// `sessionRequireClientSASLAuth`, or `enforce.auth.enabled` with `enforce.auth.schemes`: a
+    /// client must authenticate with one of these schemes. Empty if authentication is optional.
     pub required_schemes: BTreeSet<String>,
-    /// `audit.enable`; `None` keeps no such log.
+    /// `audit.enable`; `None` disables the audit log.
     pub audit: Option<AuditConfig>,
 }
 
-/// The log of who has changed what.
+/// Settings of the audit log, which records who changed what.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditConfig {
     /// `quorate.auditLog`; `None`: `audit/audit.log` in the data directory.
     pub file: Option<PathBuf>,
-    /// `quorate.auditLogBytes`, default 10 MiB: a longer file is set aside, and a new one begins.
+    /// `quorate.auditLogBytes`, default 10 MiB: the size at which the file is rotated.
     pub file_bytes_max: u64,
-    /// `quorate.auditLogsKept`, default 10: how many of those are kept.
+    /// `quorate.auditLogsKept`, default 10: the number of rotated files to keep.
     pub files_kept: u32,
 }
 
-/// How passwords become the ids of the scheme `digest`.
+/// The hash that turns passwords into ids of the `digest` scheme.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DigestAlgorithm {
     #[default]
@@ -73,7 +75,7 @@ pub enum DigestAlgorithm {
 }
 
 impl DigestAlgorithm {
-    /// Java's names.
+    /// The algorithm names that Java uses.
     const NAMES: [(&str, Self); 7] = [
         ("SHA", Self::Sha1),
         ("SHA1", Self::Sha1),
@@ -92,7 +94,7 @@ impl DigestAlgorithm {
 }
 
 impl AuthenticationConfig {
-    /// Checks the settings together, and reads the file with the users.
+    /// Validates the authentication settings together, and reads the JAAS file.
     pub(super) fn new(set: &mut RawSettings, tls: &TlsSetup) -> Result<Self, ConfigError> {
         let mut warnings = Vec::new();
         let mut lack = Some(NO_SASL_FILE.to_owned());
@@ -152,8 +154,11 @@ impl AuthenticationConfig {
         Ok(config)
     }
 
-    /// Finds out which schemes are required. One that nobody can have would lock everybody out. `sasl_lack`: why no client
-    /// can log in with SASL, if that is so. Returns what there is to say of a line.
+    /// Determines the required schemes, and rejects unusable ones, which could lock out all
+    /// clients.
+    ///
+    /// `sasl_lack` is the reason why no client can log in with SASL, if there is one. Returns an
+    /// optional warning and the line that it refers to.
     fn require(
         &mut self,
         set: &RawSettings,
@@ -193,7 +198,7 @@ impl AuthenticationConfig {
                     quotable(scheme)
                 ),
             };
-            // With several, clients can have one of the others.
+            // An unusable `x509` only warrants a warning if clients can use another listed scheme.
             if scheme != "x509" || schemes.len() == 1 {
                 return Err(place.invalid(reason));
             }
@@ -204,7 +209,7 @@ impl AuthenticationConfig {
     }
 }
 
-/// Whether a line asks for something that only users of SASL can have.
+/// Returns true if the setting has an effect only when SASL users are defined.
 fn is_about_sasl(setting: &Setting) -> bool {
     match (setting.key.split('.').next(), &setting.value) {
         (Some("SASLAuthenticationProvider" | "sasl"), _) => true,
@@ -219,7 +224,7 @@ const SASL: &str = "SASLAuthenticationProvider";
 const X509: &str = "X509AuthenticationProvider";
 const ENSEMBLE: &str = "EnsembleAuthenticationProvider";
 
-/// The name of a class of ZooKeeper's, without its package.
+/// Parses an `authProvider.N` value into a ZooKeeper class name without its package.
 pub(super) fn provider(entry: &Entry) -> Checked {
     let class = entry.value.rsplit('.').next().unwrap_or_default();
     let others = ["DigestAuthenticationProvider", "IPAuthenticationProvider"];

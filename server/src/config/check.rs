@@ -1,6 +1,8 @@
-//! The values that depend on several settings, and their checks. Errors name each setting involved.
+//! Computes and validates values that depend on several settings. Errors name each setting
+//! involved.
 //!
-//! The order of the checks is ZooKeeper's where that is visible. Host names are resolved here.
+//! Where the order of the checks is observable, it matches ZooKeeper's. Host names are resolved
+//! here.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -40,7 +42,7 @@ fn missing(set: &RawSettings, path: &Path, key: &'static str, remedy: &'static s
     }
 }
 
-/// This server's id. An ensemble needs a `myid`, a single server does not.
+/// Returns this server's id. An ensemble needs a `myid`; a standalone server does not.
 pub(super) fn server_id(
     set: &mut RawSettings,
     file: Option<&Path>,
@@ -60,7 +62,7 @@ pub(super) fn server_id(
     let alone = set.members.len() <= 1 && (participants == 0 || set.is("standaloneEnabled"));
     let id = match (my_id, set.members.keys().next()) {
         (Some(id), _) => id,
-        // Nobody says, but for what it has written: a restored backup, or a copy.
+        // No id is configured, so use the one in the data, such as a restored backup or a copy.
         (None, None) => DataDir::owner(data_dir).unwrap_or(1),
         (None, Some(lone)) if alone => *lone,
         (None, Some(_)) => {
@@ -130,7 +132,8 @@ fn check_members(set: &RawSettings) -> Result<(), ConfigError> {
     }
 }
 
-/// An even number of voters needs the same majority as the next odd one.
+/// Returns advice if there is only one voter, or an even number. An even number needs the same
+/// majority as the next odd one.
 fn about_number(voters: usize) -> Option<Note> {
     let survived = voters.saturating_sub(1) / 2;
     let more = if voters == 1 { 3 } else { voters + 1 };
@@ -144,7 +147,7 @@ fn about_number(voters: usize) -> Option<Note> {
     })
 }
 
-/// Warns where the server's own line has another role than `peerType`.
+/// Warns if the role in the server's own line differs from `peerType`.
 fn warn_about_role(set: &mut RawSettings, id: u8) {
     if let (Some(peer), Some(member)) = (set.last("peerType"), set.members.get(&id))
         && peer.value.text().and_then(Role::parse) != Some(member.value.role)
@@ -220,8 +223,10 @@ pub(super) fn client_address(
     }
 }
 
-/// Flags and environment come before the file, and `clientPort` before the server line. If the last
-/// two differ, this is an error, as in ZooKeeper.
+/// Returns the address of the plaintext client port.
+///
+/// Flags and environment variables take precedence over the file, and `clientPort` over the server
+/// line. As in ZooKeeper, it is an error if the file's `clientPort` and server line differ.
 fn plain_address(
     set: &RawSettings,
     file: Option<&Path>,
@@ -244,7 +249,7 @@ fn plain_address(
         (Some(port), _, _) => port,
         (None, Some(listed), _) => listed.port,
         (None, None, None) => DEFAULT_CLIENT_PORT,
-        // It is never opened.
+        // The port is disabled, so its number does not matter.
         (None, None, _) if !set.is(exposure::ZOOKEEPER_PORT_ENABLED) => DEFAULT_CLIENT_PORT,
         (None, None, Some(path)) => {
             let remedy = match set.last("clientPortAddress") {
@@ -275,14 +280,14 @@ fn plain_address(
     Ok(SocketAddr::new(address, port))
 }
 
-/// Whether anything names a port for clients without TLS.
+/// Returns true if any setting configures a plaintext client port.
 fn has_client_port(set: &RawSettings, server_id: u8) -> bool {
     let member = set.members.get(&server_id);
     set.last("clientPort clientPortAddress").is_some()
         || member.is_some_and(|at| at.value.client.is_some())
 }
 
-/// With and without TLS, clients need a port each, unless one is for both.
+/// Rejects the same port number for the plaintext and the TLS client port.
 fn check_client_ports(
     set: &RawSettings,
     plain: SocketAddr,
@@ -299,8 +304,9 @@ fn check_client_ports(
     }
 }
 
-/// Adds the words that ZooKeeper always needs: `zkServer.sh status` sends `srvr`, and Java clients
-/// in read-only mode send `isro` to other servers.
+/// Returns the enabled four-letter words, plus those that ZooKeeper always needs:
+/// `zkServer.sh status` sends `srvr`, and Java clients in read-only mode send `isro` to other
+/// servers.
 pub(super) fn four_letter_words(set: &RawSettings) -> FourLetterWords {
     let listed = set.text("4lw.commands.whitelist");
     let needed = match set.is("readonlymode.enabled") {
@@ -311,7 +317,7 @@ pub(super) fn four_letter_words(set: &RawSettings) -> FourLetterWords {
 }
 
 impl RawSettings {
-    /// The address of a port. Its host is resolved.
+    /// Builds a socket address from the settings `host` and `port`, resolving the host name.
     pub(super) fn address(
         &self,
         host: &'static str,
@@ -322,8 +328,8 @@ impl RawSettings {
     }
 }
 
-/// The first IPv4 address of a name, or else its first address. Java prefers IPv4 in any order, and
-/// clients that connect to `localhost` find the server there.
+/// Resolves a host to its first IPv4 address, or else its first address. Java prefers IPv4
+/// regardless of the order, so clients that connect to `localhost` look for the server there.
 pub(super) fn resolve(host: &str, place: &Place) -> Result<IpAddr, ConfigError> {
     if let Ok(address) = host.parse() {
         return Ok(address);
@@ -348,7 +354,8 @@ pub(super) fn preferred(addresses: &[IpAddr]) -> Option<IpAddr> {
     first_v4.or(addresses.first()).copied()
 }
 
-/// The default grows with the frame size. A configured value has to be at least as large.
+/// Returns the size limit `key`. The default grows with `jute.maxbuffer`, and a configured value
+/// must be at least `jute.maxbuffer`.
 pub(super) fn at_least_a_frame(set: &RawSettings, key: &'static str) -> Result<u64, ConfigError> {
     let frame_bytes: u32 = set.number("jute.maxbuffer");
     match set.set_number(key) {
@@ -363,9 +370,9 @@ pub(super) fn at_least_a_frame(set: &RawSettings, key: &'static str) -> Result<u
     }
 }
 
-/// The lowest and the highest timeout.
+/// Returns the minimum and maximum session timeout in milliseconds.
 pub(super) fn session_timeouts(set: &RawSettings, tick_ms: u32) -> Result<(u32, u32), ConfigError> {
-    // -1 is the default, and no u32.
+    // The value -1 selects the default: it does not fit a `u32`, so it reads as unset.
     let timeout = |key, ticks| match set.set_number(key) {
         Some(ms) => (ms, set.place(key)),
         None => (tick_ms * ticks, Place::Default { key }),

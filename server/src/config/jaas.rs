@@ -1,4 +1,4 @@
-//! Files with users and passwords in the format of Java's login configuration (JAAS).
+//! Parses files of users and passwords in the format of Java's login configuration (JAAS).
 //!
 //! ```text
 //! Server {
@@ -8,26 +8,26 @@
 //! };
 //! ```
 //!
-//! Quotes, escapes and comments are as in Java. A semicolon that is missing before a closing brace is forgiven.
-//! No error contains a value: it may be a password.
+//! Quotes, escapes and comments are as in Java. A missing semicolon before a closing brace is
+//! tolerated. Errors never contain a value, because it may be a password.
 
 use std::str::Chars;
 
-/// One login module of a section, with its options in their order.
+/// One login module of a section, with its options in file order.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Module {
     pub class: String,
     pub options: Vec<(String, String)>,
 }
 
-/// What the file says under one name.
+/// A named section of the file, such as `Server`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Section {
     pub name: String,
     pub modules: Vec<Module>,
 }
 
-/// What is wrong, and on which line, counted from 1.
+/// A syntax error and its line number, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {reason}")]
 pub struct JaasError {
@@ -37,11 +37,11 @@ pub struct JaasError {
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-/// Reads all sections.
+/// Parses all sections of a JAAS file.
 ///
 /// # Errors
 ///
-/// [`JaasError`]: the first thing that is not as it has to be.
+/// [`JaasError`]: the first error in the file.
 pub fn parse(text: &str) -> Result<Vec<Section>, JaasError> {
     let mut reader = Reader {
         rest: text,
@@ -109,7 +109,7 @@ enum Token {
 
 struct Reader<'a> {
     rest: &'a str,
-    /// Where the next token begins.
+    /// The line on which the next token begins.
     line: usize,
     next: Option<Token>,
 }
@@ -122,7 +122,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Goes on to the next token, and returns the present one.
+    /// Advances to the next token, and returns the current one.
     fn advance(&mut self) -> Result<Option<Token>, JaasError> {
         self.skip_blanks();
         let mut chars = self.rest.chars();
@@ -152,7 +152,7 @@ impl Reader<'_> {
         Ok(is_there)
     }
 
-    /// The next token, which has to be a word; `None` at the end of the file.
+    /// Consumes the next token, which must be a word. Returns `None` at the end of the file.
     fn word(&mut self, what: &str) -> Result<Option<String>, JaasError> {
         if let Some(Token::Sign(_)) = self.next {
             return Err(self.error(format!("expected {what}")));
@@ -163,7 +163,7 @@ impl Reader<'_> {
         }))
     }
 
-    /// Blanks and comments: `//` and `#` to the end of the line, and `/* */`.
+    /// Skips whitespace and comments: `//` and `#` to the end of the line, and `/* */`.
     fn skip_blanks(&mut self) {
         let before = self.rest;
         loop {
@@ -171,7 +171,7 @@ impl Reader<'_> {
             self.rest = self.rest.trim_start_matches(is_blank);
             self.rest = match self.rest.strip_prefix("/*") {
                 Some(comment) => comment.split_once("*/").map_or("", |(_, rest)| rest),
-                // To Java one slash begins a comment as well.
+                // In Java, a single slash also begins a comment.
                 None if self.rest.starts_with(['#', '/']) => {
                     self.rest.find('\n').map_or("", |end| &self.rest[end..])
                 }
@@ -183,7 +183,7 @@ impl Reader<'_> {
     }
 }
 
-/// `None` if the line ends before the quote does.
+/// Reads a string up to the closing `quote`. Returns `None` if the line ends first.
 fn quoted(chars: &mut Chars<'_>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {
@@ -228,7 +228,7 @@ mod tests {
 
     const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 
-    /// The options of the first module of the section `Server`.
+    /// Returns the options of the first module of the section `Server`.
     fn options(text: &str) -> Vec<(String, String)> {
         let sections = parse(text).unwrap();
         let server = sections
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_read_however_the_file_was_saved() {
+    fn parses_users_with_any_line_ending_quoting_or_comments() {
         let plain = format!("Server {{\n {DIGEST} required\n user_a=\"x y\"\n user_b=\"\";\n}};\n");
         let bob = |password: &str| vec![("user_bob".to_owned(), password.to_owned())];
         assert_eq!(
@@ -263,7 +263,7 @@ mod tests {
             (r#"user_bob="// no comment #";"#, "// no comment #"),
             ("user_bob=unquoted1;", "unquoted1"),
             ("user_bob='single';", "single"),
-            // Java wants the semicolon.
+            // Java requires the semicolon.
             ("user_bob=\"forgotten\"", "forgotten"),
             ("// a\n /* b\n c */ user_bob=\"x\" # d\n;", "x"),
         ] {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn sections_for_others_are_read_past() {
+    fn parses_files_with_unrelated_sections() {
         let text = format!(
             "QuorumServer {{ {DIGEST} required user_q=\"1\"; }};\n\
              Client {{ com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_line_and_no_password() {
+    fn errors_name_the_line_and_omit_passwords() {
         let begin = format!("Server {{\n  {DIGEST} required\n");
         for (text, line, words) in [
             ("Server".to_owned(), 1, "expected {"),

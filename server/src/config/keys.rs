@@ -21,15 +21,15 @@ pub(super) struct Key {
     /// that share a description. `superUser.N` and `kerberos.*` match every key with that prefix.
     pub(super) names: &'static str,
     pub(super) kind: Kind,
-    /// As in a file; or in words, where `check` works it out.
+    /// The default as written in a file, or a description if `check` computes it.
     pub(super) default: &'static str,
     /// A condition, and the default that applies instead if it holds.
     pub(super) conditional_default: Option<(&'static str, &'static str)>,
     /// Markdown for the manual, and the source of the flag's help.
     pub(super) meaning: &'static str,
     pub(super) flag: Option<Flag>,
-    /// It gives people more access to the data, and so counts only as it is written: ZooKeeper has ignored what was
-    /// not, and kept them out.
+    /// The key grants access to data, so it takes effect only if written exactly. ZooKeeper ignores
+    /// other spellings, and correcting them would grant access that ZooKeeper denied.
     pub(super) grants: bool,
 }
 
@@ -57,13 +57,13 @@ const fn grant(
     }
 }
 
-/// A key of ZooKeeper's that changes nothing here: what would let somebody in or lose data if it was ignored is none.
-/// The log says why.
+/// Declares a ZooKeeper key that has no effect in Quorate; `why` is logged. Never use this for a
+/// key if ignoring it could grant access or lose data.
 const fn ignored(names: &'static str, why: &'static str) -> Key {
     key(names, Ignored, "", why)
 }
 
-/// The tables of the page, in its order.
+/// All settings, grouped and ordered like the tables of `docs/configuration.md`.
 #[rustfmt::skip]
 pub(super) const TABLES: &[&[Key]] = &[
     // Files.
@@ -116,7 +116,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Directory for [scheduled backups](guides/backup.md#scheduled-backups). Setting it enables them. The \
              directory must exist.")
             .flag("Backups", "backup-dir", "DIR", "QUORATE_BACKUP_DIR"),
-        // More often, there would hardly be time for anything else.
+        // A shorter interval would leave little time for other work.
         key("quorate.backupIntervalMs", Number(1000, BYTES_MAX), "86400000",
             "Milliseconds between scheduled backups. The minimum is 1000.")
             .flag("Backups", "backup-interval-ms", "MS", "QUORATE_BACKUP_INTERVAL_MS"),
@@ -170,7 +170,7 @@ pub(super) const TABLES: &[&[Key]] = &[
              all. `srvr`, `isro` and `peer` are always enabled.")
             .flag("Client port", "four-letter-words", "LIST", "QUORATE_FOUR_LETTER_WORDS"),
     ],
-    // How fast clients open and resume sessions.
+    // Connection throttling.
     &[
         key("connection_throttle_tokens", Number(0, I32_MAX), "0",
             "Capacity of the token bucket, which is the largest burst. 0 disables throttling."),
@@ -284,7 +284,7 @@ pub(super) const TABLES: &[&[Key]] = &[
                 "set ssl.quorum.keyStore.location and ssl.quorum.trustStore.location instead"), "",
             "Rejected: Quorate cannot load a Java class that supplies the TLS context."),
     ],
-    // etcd's clients.
+    // etcd API.
     &[
         key("etcdPort", Number(0, 65_535), "",
             "Enables the [etcd API](etcd.md) on this port, usually 2379. 0 selects any free port.")
@@ -335,7 +335,7 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("etcd.corsOrigins", Text, "",
             "Comma-separated origins whose web pages may use the JSON gateway, or `*` for any."),
     ],
-    // Administrators and probes.
+    // Admin port.
     &[
         key("admin.enableServer", Switch, "true", "Enables the HTTP admin port, which also serves health probes."),
         key("admin.serverAddress", Host, "127.0.0.1",
@@ -402,7 +402,7 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("metricsProvider.ssl.ciphersuites", Text, "all secure suites", "Comma-separated cipher suites by their Java names."),
         key("metricsProvider.exportJvmInfo", Switch, "true",
             "Export process metrics: `process_*`, and the `jvm_*` metrics that apply to Quorate."),
-        // Each is a dozen series in a monitoring system.
+        // Each directory adds about a dozen series to a monitoring system.
         key("metricsProvider.lockDirectories", Number(0, I32_MAX), "100",
             "Maximum number of [lock and election directories](monitoring/README.md#locks-and-elections) with \
              their own metrics. 0 disables these metrics."),
@@ -445,8 +445,8 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Ticks without contact with a quorum after which a server [stops \
              serving](concepts/ensembles.md#behaviour-without-a-quorum). Required in a file that lists several \
              servers."),
-        // With a slower heartbeat a server would seem lost between two of them; with a faster one busy machines would
-        // hold elections.
+        // With a slower heartbeat, a server would seem lost between two heartbeats. With a faster
+        // one, busy machines would trigger elections.
         key("quorate.heartbeatMs", Number(20, 200), "50",
             "Interval between leader heartbeats, from 20 to 200 ms. Use the same value on all servers. See \
              [leader election](concepts/ensembles.md#leader-election)."),
@@ -476,7 +476,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Ignored: a server that has lost its data rejoins automatically.")
             .flag("Ensemble", "rejoin", "", "QUORATE_REJOIN"),
     ],
-    // Who may do what.
+    // Authentication, authorization and features.
     &[
         grant("DigestAuthenticationProvider.superDigest", Of(value::super_digest), "",
             "Superuser credentials as `user:base64(sha1(user:password))`. The superuser bypasses all ACLs. The \
@@ -521,7 +521,7 @@ pub(super) const TABLES: &[&[Key]] = &[
              scheme is disconnected."),
         key("audit.enable", Switch, "false", "`true` enables the [audit log](security.md#audit-log)."),
         key("quorate.auditLog", Of(Entry::path), "`audit/audit.log` in `dataDir`", "Path of the audit log."),
-        // At least, there is room for some records.
+        // The minimum leaves space for several records.
         key("quorate.auditLogBytes", Number(64 << 10, BYTES_MAX), "10485760",
             "Size at which the audit log is rotated."),
         key("quorate.auditLogsKept", Number(1, 1000), "10", "Number of rotated audit logs to keep."),
@@ -545,7 +545,7 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("znode.container.maxNeverUsedIntervalMs", Number(I32_MIN, I32_MAX), "0",
             "Milliseconds after which a container that never had a child is deleted. 0 means never."),
     ],
-    // Bounds.
+    // Limits.
     &[
         key("jute.maxbuffer", Of(value::frame_bytes), "1048575",
             "Maximum size of a request, in bytes.")
@@ -578,7 +578,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "Memory for the [change history](extensions.md#changes-since-a-zxid). Each change takes about 120 \
              bytes plus its path."),
     ],
-    // Refused.
+    // Rejected.
     &[
         key("forceSync", Of(value::force_sync), "yes",
             "`no` is rejected; remove the line. Quorate never acknowledges a write before it is on disk, and \
@@ -588,7 +588,7 @@ pub(super) const TABLES: &[&[Key]] = &[
                 "set sslQuorum=true to authenticate peers by certificate"), "false",
             "`true` is rejected; set `sslQuorum=true` instead. Peers authenticate each other by certificate."),
     ],
-    // Without effect.
+    // Ignored.
     &[
         ignored("localSessionsEnabled localSessionsUpgradingEnabled",
             "every session is replicated and can move to another server"),
@@ -646,7 +646,7 @@ pub(super) const TABLES: &[&[Key]] = &[
     ],
 ];
 
-/// Twenty days, the default for the longest session, fit the protocol's 31 bits.
+/// One day, so that the default maximum session timeout of 20 ticks fits the protocol's 31 bits.
 const TICK_MS_MAX: i64 = 86_400_000;
 const JAVA_CLASS: &str = "a Java class that supplies the TLS context is";
 const ONE_LIBRARY: &str = "the TLS library is not configurable";
@@ -726,7 +726,7 @@ static FAMILIES: LazyLock<Vec<(&str, &Key)>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The row of a key, which is without ZooKeeper's prefix.
+/// Returns the row of `key`, which must not have ZooKeeper's prefix for system properties.
 pub(super) fn find(key: &str) -> Option<&'static Key> {
     ROWS.get(key).copied().or_else(|| {
         let family = FAMILIES.iter().find(|(prefix, _)| key.starts_with(prefix));
@@ -739,7 +739,7 @@ pub(super) fn is_unknown(key: &str) -> bool {
     !ROWS.contains_key(key) && find(key).is_none_or(|row| matches!(row.kind, Ignored))
 }
 
-/// The keys that have a meaning here, without those that go on with a name.
+/// Returns the keys that are not declared as ignored, except for families such as `server.N`.
 pub(super) fn known() -> impl Iterator<Item = &'static str> {
     let rows = TABLES.iter().copied().flatten();
     let rows = rows.filter(|row| !matches!(row.kind, Ignored));

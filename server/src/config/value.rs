@@ -16,7 +16,7 @@ pub(super) struct At<T> {
     pub(super) place: Place,
 }
 
-/// The value without quotes around it, a comment after it, or `;` and `,` at its end.
+/// Strips surrounding quotes, a trailing comment, and trailing `;` and `,` from a value.
 pub(super) fn bare(text: &str) -> &str {
     for quote in ['"', '\''] {
         if let Some((inner, rest)) = text.strip_prefix(quote).and_then(|t| t.split_once(quote))
@@ -33,7 +33,7 @@ fn without_comment(text: &str) -> &str {
     let begin = comments
         .filter(|(at, sign)| {
             let (before, after) = (&text[..*at], &text[at + sign.len()..]);
-            // A name may end in the sign, and a path may begin with it.
+            // A name may end with the comment sign, and a path may begin with it.
             before.ends_with([' ', '\t']) && !after.trim().is_empty()
         })
         .map(|(at, _)| at)
@@ -42,13 +42,14 @@ fn without_comment(text: &str) -> &str {
         .trim_end_matches(|c: char| c.is_whitespace() || matches!(c, ';' | ','))
 }
 
-/// Names with commas between them.
+/// Splits a comma-separated list, dropping empty items.
 pub(super) fn list(text: &str) -> impl Iterator<Item = String> {
     let names = text.split(',').map(str::trim);
     names.filter(|name| !name.is_empty()).map(str::to_owned)
 }
 
-/// For a key that ZooKeeper turns on only for `true` in lower case, and whose effect must not change in a migration.
+/// Parses a switch that ZooKeeper enables only for lower-case `true`, and whose effect must not
+/// change in a migration.
 pub(super) fn exact_switch(entry: &Entry) -> Checked {
     let is_on = entry.value == "true";
     let note = (!is_on && !entry.value.eq_ignore_ascii_case("false")).then(|| {
@@ -61,7 +62,7 @@ pub(super) fn exact_switch(entry: &Entry) -> Checked {
 }
 
 impl Entry {
-    /// As [`bare`], for values that would be invalid in ZooKeeper otherwise.
+    /// Applies [`bare`] to the value. For values that would otherwise be invalid in ZooKeeper.
     pub(super) fn bare(&self) -> Self {
         Self {
             value: bare(&self.value).to_owned(),
@@ -73,7 +74,7 @@ impl Entry {
         self.place.invalid(reason)
     }
 
-    /// `what` ends in "is" or "are".
+    /// Returns the error for an unsupported feature. `what` must end in "is" or "are".
     pub(super) fn refused(&self, what: &'static str, remedy: &'static str) -> ConfigError {
         ConfigError::NotSupported {
             place: self.place.clone(),
@@ -101,8 +102,8 @@ impl Entry {
             })
     }
 
-    /// Advice for numbers like `6e+07`, as which Helm writes 60000000 without quotes. ZooKeeper
-    /// refuses them as well.
+    /// Suggests the full digits of a number like `6e+07`, which Helm writes for 60000000 without
+    /// quotes. ZooKeeper rejects such numbers too.
     fn in_full(&self, range: &RangeInclusive<i64>) -> String {
         let number: Option<f64> = self.value.parse().ok();
         let whole = number.filter(|number| number.fract() == 0.0);
@@ -121,7 +122,7 @@ impl Entry {
         }
     }
 
-    /// An address or a name, without the brackets of the former.
+    /// Parses an IP address or a host name, removing the brackets of an IPv6 address.
     pub(super) fn host(&self) -> Result<String, ConfigError> {
         let host = self.value.trim_matches(['[', ']']);
         if host.is_empty() || host.chars().any(|c| c.is_whitespace() || c.is_control()) {
@@ -134,7 +135,7 @@ impl Entry {
     }
 }
 
-/// -1 means the default.
+/// Parses a session timeout in milliseconds; -1 means the default.
 pub(super) fn session_timeout(entry: &Entry) -> Checked {
     let ms = match entry.value.as_str() {
         "-1" => -1,
@@ -143,7 +144,7 @@ pub(super) fn session_timeout(entry: &Entry) -> Checked {
     Ok((Value::Number(ms), None))
 }
 
-/// Hours, or a number with a unit as in ZooKeeper 3.10. Only whether it is zero matters here.
+/// Parses hours, or a number with a unit as in ZooKeeper 3.10. Only whether it is zero matters.
 pub(super) fn interval(entry: &Entry) -> Checked {
     let number = entry
         .value
@@ -156,11 +157,11 @@ pub(super) fn interval(entry: &Entry) -> Checked {
     Ok((Value::Number(number), None))
 }
 
-/// The least is enough for a connect request and a short path: with less no client could connect. Several requests of
-/// the most have to fit in memory.
+/// The range of `jute.maxbuffer`. The minimum fits a connect request and a short path; with less,
+/// no client could connect. Several requests of the maximum size must fit in memory.
 const FRAME_BYTES: RangeInclusive<i64> = 1 << 10..=1 << 30;
 
-/// ZooKeeper's documentation writes this one in hexadecimal: 0xfffff.
+/// Parses `jute.maxbuffer`, which ZooKeeper's documentation writes in hexadecimal: 0xfffff.
 pub(super) fn frame_bytes(entry: &Entry) -> Checked {
     let mut entry = entry.clone();
     let hexadecimal = entry.value.strip_prefix("0x");
@@ -183,8 +184,8 @@ pub(super) fn yes_or_no(entry: &Entry) -> Checked {
     }
 }
 
-/// In a file 0 means "not set" for ZooKeeper, and nobody would be served. As a flag it means any free port, for
-/// tests.
+/// Parses a client port. In a file, 0 is rejected: ZooKeeper reads it as "not set", and no client
+/// would be served. As a flag or variable, 0 selects any free port, for tests.
 pub(super) fn client_port(entry: &Entry) -> Checked {
     let lowest = match entry.place {
         Place::Setting { .. } => 0,
@@ -194,7 +195,7 @@ pub(super) fn client_port(entry: &Entry) -> Checked {
     Ok((Value::Number(port), None))
 }
 
-/// The value appears in no message.
+/// Validates the superuser's digest. No message contains the value.
 pub(super) fn super_digest(entry: &Entry) -> Checked {
     let parts = entry.value.split_once(':');
     let well_formed = parts.is_some_and(|(user, digest)| !user.is_empty() && !digest.is_empty());
@@ -207,7 +208,7 @@ pub(super) fn super_digest(entry: &Entry) -> Checked {
     Ok((Value::Text(entry.value.clone()), None))
 }
 
-/// With smaller segments, allocating them would be most of the work.
+/// The range of log segment sizes. With smaller segments, allocation would dominate the work.
 const SEGMENT_BYTES: RangeInclusive<i64> = 1 << 20..=4 << 30;
 
 const SEGMENTS: &str = "the log segment size in bytes is limited to between 1 MiB and 4 GiB";
@@ -230,7 +231,7 @@ pub(super) fn kib(entry: &Entry) -> Checked {
     Ok((Value::Number(kib * 1024), None))
 }
 
-/// The nearest number that will do, and a word if that is another one.
+/// Clamps `asked` to `range`, and returns a note if that changed the value.
 pub(super) fn within(
     asked: i64,
     range: RangeInclusive<i64>,
@@ -242,7 +243,7 @@ pub(super) fn within(
     (Value::Number(number), note)
 }
 
-/// 255 in the top byte of an owner id marks a TTL node.
+/// The highest server id. 255 in the top byte of an owner id marks a TTL node.
 pub(super) const SERVER_ID_MAX: u8 = 254;
 
 pub(super) fn server_id(entry: &Entry) -> Checked {
@@ -250,7 +251,7 @@ pub(super) fn server_id(entry: &Entry) -> Checked {
     Ok((Value::Number(id.into()), None))
 }
 
-/// `text` is a part of the entry.
+/// Parses a server id from `text`, which is part of `entry`.
 pub(super) fn parse_server_id(entry: &Entry, text: &str) -> Result<u8, ConfigError> {
     let id = text.trim().parse().ok().filter(|id| *id <= SERVER_ID_MAX);
     id.ok_or_else(|| entry.invalid("a server id must be a number from 0 to 254"))
@@ -263,7 +264,8 @@ pub(super) fn role(entry: &Entry) -> Checked {
     }
 }
 
-/// In ZooKeeper anything but "no" means yes, but "false" is meant as no.
+/// Parses `forceSync`. ZooKeeper reads anything except "no" as yes, but an operator who writes
+/// "false" means no.
 pub(super) fn force_sync(entry: &Entry) -> Checked {
     match entry.value.to_ascii_lowercase().as_str() {
         "yes" | "true" => Ok((Value::Is(true), None)),

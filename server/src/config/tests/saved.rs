@@ -1,21 +1,21 @@
-//! Files as people and their tools save them.
+//! Tests of configuration files as editors, templates and operators save them.
 //!
-//! What is done to a file | by | what becomes of it
+//! Variation | Source | Result
 //! ---|---|---
 //! byte order mark, CR LF | Notepad, PowerShell | read
 //! UTF-16 | PowerShell's `>`, Notepad's Unicode | read
-//! UTF-16 behind something else | PowerShell's `>>` | refused, with the line
-//! zeros | a crash | refused, with the line
-//! `.txt` at the end of the name | Notepad | refused, with the name that is there
+//! UTF-16 appended to another encoding | PowerShell's `>>` | rejected, naming the line
+//! NUL bytes | a crash | rejected, naming the line
+//! `.txt` at the end of the name | Notepad | rejected, naming the file that exists
 //! quotes around a value | Helm, Ansible, Docker's `--env-file` | read
 //! quotes around a key or a whole line | JSON, spreadsheets | read, with a warning
-//! `6e+07` | Helm | refused, with the number in full
+//! `6e+07` | Helm | rejected, showing the number in full
 //! `True` | Ansible | read
-//! `#` behind a value | people | no part of a number, switch, host, path; refused in secrets
-//! `datadir` | people | `dataDir`, with a warning; ignored where it would let people do more to the data
-//! `data_dir`, `dataDir;/x`, `export dataDir=/x` | people | ignored with a warning; named where `dataDir` is missed
+//! `#` after a value | operators | cut from numbers, switches, hosts, paths; rejected in secrets
+//! `datadir` | operators | `dataDir`, with a warning; ignored for keys that grant access
+//! `data_dir`, `dataDir;/x`, `export dataDir=/x` | operators | warning; named if `dataDir` is unset
 //! `C:\data` | Windows users | ZooKeeper's meaning, with a warning
-//! `${DATA}`, `{{ data }}`, `~/data` | templates nobody has filled in | ZooKeeper's meaning, with a warning
+//! `${DATA}`, `{{ data }}`, `~/data` | unexpanded templates | ZooKeeper's meaning, with a warning
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn utf_16(text: &str, mark: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     text.encode_utf16().flat_map(bytes).collect()
 }
 
-/// All encodings of Windows and its editors, except for code pages.
+/// Returns `text` in each encoding that Windows and its editors use, except for code pages.
 fn encodings(text: &str) -> Vec<Vec<u8>> {
     vec![
         text.as_bytes().to_vec(),
@@ -37,7 +37,7 @@ fn encodings(text: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn all_three_files_are_read_in_every_encoding_with_either_line_end() {
+fn config_dynamic_and_myid_files_load_in_every_encoding_and_line_ending() {
     for end in ["\n", "\r\n"] {
         let text = |text: &str| encodings(&text.replace('\n', end));
         let files = Files::raw(b"");
@@ -61,7 +61,7 @@ fn all_three_files_are_read_in_every_encoding_with_either_line_end() {
 }
 
 #[test]
-fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
+fn mixed_encodings_are_rejected_with_the_line_where_the_second_begins() {
     let files = Files::with("");
     let mut bytes = fs::read(files.path("zoo.cfg")).unwrap();
     bytes.extend(utf_16("tickTime=2000\r\n", "", u16::to_le_bytes));
@@ -88,7 +88,7 @@ fn text_in_two_encodings_is_refused_with_the_line_where_the_second_begins() {
 }
 
 #[test]
-fn a_name_that_notepad_has_made_longer_is_found_and_named() {
+fn error_names_a_file_with_an_added_txt_extension() {
     let files = Files::with("initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2\n");
     files.write("data/myid.txt", b"1");
     has(&files.error(), "myid.txt");
@@ -97,7 +97,7 @@ fn a_name_that_notepad_has_made_longer_is_found_and_named() {
 }
 
 #[test]
-fn quotes_and_comments_around_a_value_do_not_count() {
+fn quotes_and_comments_around_a_value_are_stripped() {
     let values = [
         "700",
         "\"700\"",
@@ -145,7 +145,7 @@ fn quotes_and_comments_around_a_value_do_not_count() {
 }
 
 #[test]
-fn a_number_that_helm_has_shortened_is_refused_with_its_digits() {
+fn scientific_notation_is_rejected_with_the_full_number() {
     let error = Files::with("maxSessionTimeout=6e+07\n").error();
     names(
         &error,
@@ -156,7 +156,7 @@ fn a_number_that_helm_has_shortened_is_refused_with_its_digits() {
 }
 
 #[test]
-fn a_path_in_quotes_is_the_one_between_them_unless_one_with_quotes_is_there() {
+fn path_is_stripped_of_quotes_and_comments_unless_the_literal_path_exists() {
     let files = Files::raw(b"");
     let folder = files.path("a b").display().to_string();
     for value in [
@@ -172,7 +172,7 @@ fn a_path_in_quotes_is_the_one_between_them_unless_one_with_quotes_is_there() {
         assert_eq!(warnings.len(), 1);
         begins(&warnings[0], "zoo.cfg:2: dataDir: interpreted as a b: ");
     }
-    // The folder where ZooKeeper has kept its data.
+    // An existing directory with the literal name wins: ZooKeeper kept its data there.
     let written = format!("{folder} # here");
     fs::create_dir(&written).unwrap();
     files.write(
@@ -185,7 +185,7 @@ fn a_path_in_quotes_is_the_one_between_them_unless_one_with_quotes_is_there() {
 }
 
 #[test]
-fn a_path_that_is_not_what_it_looks_like_is_named() {
+fn path_with_backslashes_or_unexpanded_variables_warns() {
     for (written, taken_as, why) in [
         ("C:\\zookeeper\\data", "C:zookeeperdata", "escape character"),
         ("/var\\log", "/varlog", "escape character"),
@@ -205,7 +205,7 @@ fn a_path_that_is_not_what_it_looks_like_is_named() {
 }
 
 #[test]
-fn a_key_in_another_letter_case_or_in_quotes_counts_with_a_warning() {
+fn key_in_another_letter_case_or_in_quotes_is_accepted_with_a_warning() {
     let files = Files::raw(
         b"datadir=/d\nCLIENTPORT=2182\nZookeeper.ticktime=700\n\"initLimit\": \"7\",\n\"maxCnxns=8\"\n\
           Server.1=a:1:2\n",
@@ -222,7 +222,7 @@ fn a_key_in_another_letter_case_or_in_quotes_counts_with_a_warning() {
 }
 
 #[test]
-fn a_key_as_zookeeper_writes_it_counts_more_than_another_spelling() {
+fn exact_key_takes_precedence_over_another_letter_case() {
     let files = Files::with("tickTime=700\nticktime=800\n");
     let (config, warnings) = files.load().unwrap();
     assert_eq!(config.tick_ms, 700);
@@ -232,9 +232,9 @@ fn a_key_as_zookeeper_writes_it_counts_more_than_another_spelling() {
     );
 }
 
-/// ZooKeeper has ignored such lines, and so kept people out.
+/// ZooKeeper ignores such lines, so correcting them would grant access that it denied.
 #[test]
-fn what_lets_people_do_more_to_the_data_counts_only_as_it_is_written() {
+fn settings_that_grant_access_apply_only_if_written_exactly() {
     let files = Files::with(
         "skipacl=yes\nreconfigenabled=true\n\
          digestauthenticationprovider.superdigest=super:c2VjcmV0\n",
@@ -255,7 +255,7 @@ fn what_lets_people_do_more_to_the_data_counts_only_as_it_is_written() {
 }
 
 #[test]
-fn a_whitelist_in_quotes_or_with_a_comment_allows_the_words_in_it() {
+fn whitelist_in_quotes_or_with_a_comment_allows_its_words() {
     for line in [
         "4lw.commands.whitelist=\"ruok, mntr\"",
         "4lw.commands.whitelist=ruok, mntr # for probes",
@@ -271,7 +271,7 @@ fn a_whitelist_in_quotes_or_with_a_comment_allows_the_words_in_it() {
 }
 
 #[test]
-fn a_key_that_is_missed_is_looked_for_in_lines_that_seem_to_set_it() {
+fn missing_key_error_names_the_line_that_seems_to_set_it() {
     for (text, place) in [
         "clientPort=1\ndata_dir=/d\n => zoo.cfg:2: data_dir: ",
         "clientPort=1\ndataDir;/d\n => zoo.cfg:2: dataDir;/d: this line mentions dataDir",
@@ -287,14 +287,14 @@ fn a_key_that_is_missed_is_looked_for_in_lines_that_seem_to_set_it() {
 }
 
 #[test]
-fn files_with_a_mark_that_were_put_together_are_read() {
+fn byte_order_marks_and_invisible_spaces_inside_a_file_are_ignored() {
     let config =
         Files::with("\u{feff}tickTime=700\n\u{feff}# comment\nmaxCnxns=\u{a0}8\u{200b}\n").config();
     assert_eq!((config.tick_ms, config.connections_max), (700, some(8)));
 }
 
 #[test]
-fn a_setting_without_effect_is_named_when_it_is_turned_on() {
+fn setting_without_effect_warns_only_when_enabled() {
     assert_eq!(
         Files::with("enableEagerACLCheck=false\n").warnings().len(),
         0
