@@ -1,4 +1,4 @@
-//! Three servers in one process: they find each other, agree, and survive the loss of one.
+//! Tests of an ensemble in one process: discovery, replication, and the loss of a server.
 
 mod long_apply;
 mod repeated_pauses;
@@ -39,7 +39,7 @@ impl Consensus {
     }
 }
 
-/// Enough time for anything that three servers do.
+/// A generous timeout for any operation of the ensemble.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The directories and addresses of an ensemble.
@@ -50,7 +50,7 @@ struct Ensemble {
 }
 
 impl Ensemble {
-    /// One server for each role.
+    /// Configures one server for each role.
     fn new(roles: &[&str]) -> Self {
         let lines = (1..)
             .zip(roles)
@@ -95,7 +95,7 @@ impl Ensemble {
         started.unwrap().unwrap()
     }
 
-    /// Starts a server of an ensemble that serves, and waits until it does so, too.
+    /// Starts a server of a running ensemble, and waits until it serves clients.
     async fn start_and_wait(&self, id: usize) -> Server {
         let server = self.start(id).await;
         ready(&server).await;
@@ -124,7 +124,7 @@ async fn stop_all(servers: Vec<Server>) {
     }
 }
 
-/// Stops one that does not lead, once the log names it. Returns its id.
+/// Stops a follower once the log has recorded its incarnation. Returns its id.
 async fn stop_a_follower(servers: &mut Vec<Server>) -> usize {
     let leader = leader_of(servers);
     let follower = (leader + 1) % servers.len();
@@ -176,7 +176,7 @@ async fn applied(consensus: &Consensus, index: u64) {
     applied.await.unwrap();
 }
 
-/// Proposes writes, and waits until all have applied them. Returns the index of the last one.
+/// Proposes writes, and waits until all servers have applied them. Returns the last index.
 async fn agree(servers: &[Server], count: usize) -> u64 {
     let index = propose(a_leader_among(servers).await, count).await;
     for server in servers {
@@ -215,7 +215,7 @@ async fn three_servers_agree_and_survive_the_loss_of_their_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_is_far_behind_gets_a_snapshot() {
+async fn lagging_server_receives_a_snapshot() {
     let mut ensemble = Ensemble::of_three();
     ensemble.more.push(("snapCount", "50".to_owned()));
     let mut servers = ensemble.start_all().await;
@@ -233,7 +233,7 @@ async fn a_server_that_is_far_behind_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_is_taken_when_it_is_time_and_something_was_written() {
+async fn snapshot_is_taken_after_the_interval_if_anything_was_written() {
     let mut ensemble = Ensemble::of_three();
     let interval = ("quorate.snapshotIntervalMs", "50".to_owned());
     ensemble.more.push(interval);
@@ -248,7 +248,7 @@ async fn a_snapshot_is_taken_when_it_is_time_and_something_was_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_has_lost_its_data_is_taken_in_again_and_votes_when_it_has_caught_up() {
+async fn server_that_lost_its_data_rejoins_and_votes_after_catching_up() {
     let ensemble = Ensemble::of_three();
     let mut servers = ensemble.start_all().await;
     let id = stop_a_follower(&mut servers).await;
@@ -259,14 +259,14 @@ async fn a_server_that_has_lost_its_data_is_taken_in_again_and_votes_when_it_has
     let index = propose(leader, 10).await;
     applied(returned.consensus(), index).await;
 
-    // Its new data count like any other.
+    // The new data directory survives a restart like any other.
     returned.shutdown().await.unwrap();
     ensemble.start_and_wait(id).await;
 }
 
-/// A backup of one server, or a machine put back to an earlier state.
+/// Simulates a restored backup of one server, or a machine reverted to an earlier state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_with_an_older_copy_of_its_data_is_taken_in_again_and_its_leader_goes_on() {
+async fn server_with_an_older_copy_of_its_data_rejoins_under_the_same_leader() {
     let ensemble = Ensemble::of_three();
     let mut servers = ensemble.start_all().await;
     let id = stop_a_follower(&mut servers).await;
@@ -288,9 +288,10 @@ async fn a_server_with_an_older_copy_of_its_data_is_taken_in_again_and_its_leade
     applied(returned.consensus(), index).await;
 }
 
-/// The first data that it receives are from when it was alone, and have it as the only voter.
+/// The first entries that the server receives date from its standalone time, and list it as the
+/// only voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_was_alone_once_and_loses_its_disk_does_not_lead_with_an_empty_one() {
+async fn formerly_standalone_server_does_not_lead_after_losing_its_disk() {
     let mut ensemble = Ensemble::of_three();
     let lines = ensemble.lines.clone();
     ensemble.lines.truncate(1);
@@ -331,9 +332,9 @@ async fn rejoin(ensemble: &Ensemble, id: usize) -> Server {
     returned
 }
 
-/// Removing the server, noting its incarnation and adding it back are separate entries.
+/// Removing the server, recording its incarnation and adding it back are separate entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next() {
+async fn next_leader_completes_an_interrupted_rejoin() {
     for is_written_down in [false, true] {
         let ensemble = Ensemble::new(&["participant"; 5]);
         let mut servers = ensemble.start_all().await;
@@ -370,7 +371,7 @@ async fn a_server_that_a_lost_leader_was_taking_in_again_is_taken_in_by_the_next
             is_back.then(|| one.known_incarnation(server))
         };
         assert_eq!(until(next, is_back).await, Some(known + 1));
-        // Clients saw it as a member all the time.
+        // Clients saw the server as a member throughout.
         assert_eq!(told(next), before);
         let returned = rejoin(&ensemble, lost).await;
         assert!(until(next, |one| one.known_incarnation(server)).await > known + 1);
@@ -448,9 +449,9 @@ async fn a_vote_request_reaches_only_the_data_directory_that_it_names() {
     ));
 }
 
-/// It repeats its request until it gets an answer.
+/// A server repeats its rejoin request until it gets a response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_asks_twice_to_be_taken_in_again_is_taken_in_once() {
+async fn repeated_rejoin_request_is_idempotent() {
     let ensemble = Ensemble::of_three();
     let mut servers = ensemble.start_all().await;
     let id = stop_a_follower(&mut servers).await;
@@ -480,10 +481,10 @@ async fn a_server_that_asks_twice_to_be_taken_in_again_is_taken_in_once() {
     assert_eq!(asks(known).await, newer);
 }
 
-/// An earlier request may be served only during a later one, and its clock may have been set back
-/// in between.
+/// An earlier request may be served only during a later one, and the server's clock may have been
+/// set back in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_is_known_by_newer_data_than_it_says_asks_with_a_higher_number() {
+async fn rejoin_is_retried_with_a_higher_incarnation_if_a_newer_one_is_recorded() {
     let ensemble = Ensemble::of_three();
     let mut servers = ensemble.start_all().await;
     let id = stop_a_follower(&mut servers).await;
@@ -520,14 +521,14 @@ async fn a_server_that_is_known_by_newer_data_than_it_says_asks_with_a_higher_nu
     assert_eq!(leader.known_incarnation(server), Some(known + 1));
 }
 
-/// Waits until the leader has noticed that a server is gone. Before that, the server could be
-/// another process with its id.
+/// Waits until the leader has noticed that `server` is gone. Before that, a rejoin request could
+/// come from another process with the same id.
 async fn expiring(leader: &Consensus, server: u64) {
     let is_gone = |leader: &Consensus| (!leader.membership.is_active(server)).then_some(());
     until(leader, is_gone).await;
 }
 
-/// Repeats `look` until it returns something.
+/// Polls `look` until it returns a value.
 async fn until<T>(consensus: &Consensus, look: impl Fn(&Consensus) -> Option<T>) -> T {
     let found = async {
         loop {
@@ -555,7 +556,7 @@ impl Clock for Ahead {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_finds_out_whose_clock_differs() {
+async fn leader_measures_the_clock_offset_of_each_peer() {
     let ensemble = Ensemble::of_three();
     let environment = Environment {
         clock: Arc::new(Ahead(SystemClock::new())),
@@ -579,7 +580,7 @@ async fn a_leader_finds_out_whose_clock_differs() {
             (_, 3) => 1,
             _ => 0,
         };
-        // How long the question took counts for the other clock.
+        // The duration of the status request makes the measurement imprecise.
         let differs_ms = (ahead_ms - minutes * 60_000).abs();
         assert!(
             differs_ms < 5_000,
@@ -590,10 +591,10 @@ async fn a_leader_finds_out_whose_clock_differs() {
     stop_all(servers).await;
 }
 
-/// The server that is to take over has just gone, and nobody else is there either. The Raft library takes
-/// no writes from then on, so this one must not go on as the leader when the others are back.
+/// The transfer's target has just stopped, and so has the other follower. The Raft library accepts
+/// no writes after a transfer, so the server must not continue as leader when its peers return.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
+async fn leader_stays_silent_after_a_failed_transfer_until_a_new_term() {
     let ensemble = Ensemble::of_three();
     let mut servers = ensemble.start_all().await;
     let led = leader_of(&servers);
@@ -606,8 +607,8 @@ async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
     let others = (1..=3).filter(|id| *id != led + 1);
     let silence = tokio::time::timeout(PATIENCE, async {
         loop {
-            // As if they had answered a moment ago, so that it tries them first. It may notice at any time that they are
-            // gone, and then there is nobody to try.
+            // Fake a recent response from each follower, so that the leader tries them. It may
+            // notice at any time that they are gone, and then has no target to try.
             for server in others.clone() {
                 let now = tokio::time::Instant::now();
                 leader
@@ -629,7 +630,7 @@ async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
     assert!(leader.raft.leads());
     assert_eq!(term(&leader), led_in);
 
-    // The two that come back are a majority by themselves, and one of them may lead.
+    // The two restarted servers form a majority on their own, and one of them may lead.
     let starting = others.map(|id| ensemble.start(id));
     servers = futures_util::future::join_all(starting).await;
     servers.push(old);
@@ -640,9 +641,9 @@ async fn a_leader_that_nobody_relieves_is_silent_until_somebody_does() {
     assert!(agree(&servers, 10).await > index);
 }
 
-/// The leader stays, and neither takes writes nor sends heartbeats.
+/// After such a transfer, the leader remains but neither accepts writes nor sends heartbeats.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_that_leave_leading_to_others_take_over_after_a_transfer_that_nobody_took() {
+async fn draining_servers_elect_a_leader_after_a_failed_transfer() {
     let ensemble = Ensemble::of_three();
     let servers = ensemble.start_all().await;
     let leader = servers[leader_of(&servers)].consensus();
@@ -658,9 +659,10 @@ async fn servers_that_leave_leading_to_others_take_over_after_a_transfer_that_no
     agree(&servers, 10).await;
 }
 
-/// A new leader gives the index of its first entry, which is never committed if another replaces it.
+/// A new leader's read index is its first entry, which is never committed if another leader
+/// replaces it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_index_that_is_never_applied_is_given_up_with_the_leadership() {
+async fn unapplied_read_index_fails_when_leadership_is_lost() {
     let ensemble = Ensemble::of_three();
     let servers = ensemble.start_all().await;
     let leader = servers[leader_of(&servers)].consensus();
@@ -669,7 +671,8 @@ async fn a_read_index_that_is_never_applied_is_given_up_with_the_leadership() {
         ..leader.reads.leader.clone()
     };
     let confirming = tokio::spawn(async move { far.confirm(&[]).await });
-    // It is on its way by then, or finds at once that this server no longer leads.
+    // By now the confirmation is in flight, or will immediately find that this server no longer
+    // leads.
     agree(&servers, 1).await;
     assert!(!confirming.is_finished());
     let relieved = leader.leadership.transfer_leadership(PATIENCE);
@@ -678,10 +681,10 @@ async fn a_read_index_that_is_never_applied_is_given_up_with_the_leadership() {
     assert!(confirmed.await.unwrap().unwrap().is_none());
 }
 
-/// Otherwise it would disconnect its clients although it could serve them, if the link is restored
-/// late.
+/// Otherwise, if the link is restored late, the follower would disconnect clients that it could
+/// serve.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_finds_another_leader_hears_of_a_majority_at_once() {
+async fn follower_renews_quorum_contact_immediately_after_a_leader_change() {
     let mut ensemble = Ensemble::of_three();
     // The periodic read index is not due during the test.
     ensemble.more.push(("tickTime", "2000".to_owned()));
@@ -774,10 +777,10 @@ async fn an_observer_follows_without_a_vote() {
     assert_eq!(observer.raft.voter_ids().count(), 3);
 }
 
-/// An entry may be applied and shown to a client before it is on this disk, and be lost. Reads must
-/// not go back, so a server without a majority does not serve after a start.
+/// An entry may be applied and shown to a client before it is on this disk, and then be lost. Reads
+/// must not go back in time, so a restarted server does not serve without a majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_serves_nothing_before_it_has_heard_from_a_majority() {
+async fn restarted_server_does_not_serve_before_contact_with_a_majority() {
     let ensemble = Ensemble::of_three();
     stop_all(ensemble.start_all().await).await;
     let alone = ensemble.start(1).await;
@@ -790,7 +793,7 @@ async fn a_server_serves_nothing_before_it_has_heard_from_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_an_ensemble_is_not_served_by_a_server_alone() {
+async fn standalone_server_refuses_to_start_on_ensemble_data() {
     let ensemble = Ensemble::of_three();
     stop_all(ensemble.start_all().await).await;
     let alone = Ensemble {
