@@ -1,9 +1,9 @@
 //! Peer admission: which servers this one talks to.
 //!
-//! It refuses servers of another ensemble, servers that are no members, and servers without the
-//! data that they are known by. An incarnation numbers a server's data, and newer data have the
-//! higher number. A server that lags behind must not refuse those who could tell it more, so it
-//! admits servers that it has not heard of.
+//! Admission refuses servers of another ensemble, non-members, and servers that lack the data
+//! directory that the ensemble has recorded for them. An incarnation numbers a server's data
+//! directory; a newer one has a higher number. A lagging server must not refuse peers that could
+//! bring it up to date, so it admits servers that it does not know.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,10 +31,10 @@ use crate::raft::types::Membership;
 use crate::storage::Identity;
 use crate::storage::data_dir::Continued;
 
-/// Servers whose last connection is remembered.
+/// The maximum number of servers whose last connection is remembered.
 const CALLERS_MAX: usize = 64;
 
-/// What consensus knows that admission depends on. No method waits.
+/// The consensus state that admission depends on. No method blocks.
 pub trait EnsembleView: fmt::Debug + Send + Sync {
     fn standing(&self) -> Standing;
 
@@ -52,7 +52,7 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
     /// A summary of this server's data.
     fn history(&self) -> History;
 
-    /// Whether this server has a znode that was created by that write or an earlier one.
+    /// Whether this server has a znode that was created at or before `zxid`.
     fn has_znodes_before(&self, zxid: i64) -> bool;
 
     /// The ID of the etcd cluster that this ensemble's data was migrated from.
@@ -65,35 +65,35 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
         None
     }
 
-    /// Whether this ensemble is in use, so that the older ensemble which its data come from must
+    /// Whether this ensemble is in use, so that the older ensemble from which its data came must
     /// not serve.
     fn is_in_use(&self) -> bool;
 
-    /// The `server.N` lines that count, if they may have changed since the start.
+    /// The `server.N` lines now in effect, if they may have changed since startup.
     fn lines(&self) -> Option<Vec<String>> {
         None
     }
 
-    /// Whether this server sends its clients to others, before it is stopped.
+    /// Whether this server is moving its clients to peers before it is stopped.
     fn is_draining(&self) -> bool;
     /// Whether the key-value store is open, which servers of earlier releases could not follow.
     fn has_kv(&self) -> bool {
         false
     }
 
-    /// Whether its log has no room.
+    /// Whether the log's disk is full.
     fn is_full(&self) -> bool {
         false
     }
 
-    /// `server` has connected, with data of another ensemble.
+    /// Called when `server` appears to have the data of another ensemble.
     fn on_rival(&self, server: u64);
 
     /// Whether this server is up to date, so that it can rely on what it knows about `server`.
     fn is_current(&self, server: u64) -> bool;
 
-    /// Notes the incarnation of a server that the ensemble does not know yet. Returns `false` if it
-    /// had another one before.
+    /// Records the incarnation of a server that the ensemble does not know yet. Returns `false` if
+    /// a different one was recorded before.
     fn note_incarnation(&self, server: u64, incarnation: u64) -> bool;
 }
 
@@ -102,18 +102,18 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
 pub struct PeerAdmission {
     server: u64,
     run: u32,
-    /// The `server.N` lines of its configuration.
+    /// The `server.N` lines of this server's configuration.
     lines: Vec<String>,
-    /// The ensemble that the data belong to; 0 without data.
+    /// The ensemble that the data belongs to; 0 without data.
     cluster: AtomicU64,
-    /// Older ensembles that these data replace.
+    /// Older ensembles that this data replaces.
     continued: RwLock<Vec<u64>>,
     zookeeper: Option<ZookeeperHistory>,
     exchange: Arc<Exchange>,
     identity: RwLock<Option<Identity>>,
-    /// Used until there is a view.
+    /// The standing to report until the view is set.
     standing: RwLock<Standing>,
-    /// The ensemble that this server supports or has founded.
+    /// The ensemble whose bootstrap this server supports or has completed.
     founding: RwLock<Option<Founding>>,
     /// When each server last connected, by its ensemble and id.
     callers: Mutex<BTreeMap<(u64, u64), Instant>>,
@@ -122,7 +122,7 @@ pub struct PeerAdmission {
 }
 
 impl PeerAdmission {
-    /// `found` is the identity in the data directory.
+    /// Creates the policy. `found` is the identity in the data directory.
     pub fn new(server: u64, run: u32, lines: &ServerLines, found: Option<Identity>) -> Self {
         let standing = match found {
             Some(_) => Standing::Unsettled,
@@ -149,17 +149,17 @@ impl PeerAdmission {
         }
     }
 
-    /// Sets the ensemble that the data belong to, before the server can identify itself.
+    /// Sets the ensemble that the data belongs to, before the server can identify itself.
     pub(crate) fn set_cluster(&self, cluster: u64) {
         self.cluster.store(cluster, Relaxed);
     }
 
-    /// Sets the older ensembles that the data come from.
+    /// Sets the older ensembles that the data came from.
     pub(crate) fn set_continued(&self, continued: Continued) {
         *self.continued.write() = continued.fenced().collect();
     }
 
-    /// Adds what ZooKeeper has left.
+    /// Adds the summary of the ZooKeeper or etcd data that this server found.
     #[must_use]
     pub fn with_zookeeper(self, zookeeper: Option<ZookeeperHistory>) -> Self {
         Self { zookeeper, ..self }
@@ -169,7 +169,7 @@ impl PeerAdmission {
         &self.exchange
     }
 
-    /// Sets whether the status shows data, until there is a view.
+    /// Sets whether the status reports data, until the view is set.
     pub(crate) fn set_has_data(&self, has_data: bool) {
         *self.standing.write() = match has_data {
             true => Standing::Unsettled,
@@ -177,12 +177,12 @@ impl PeerAdmission {
         };
     }
 
-    /// The log has turned out to be empty.
+    /// Reports this server as new, because its log has turned out to be empty.
     pub fn set_new(&self) {
         *self.standing.write() = Standing::New;
     }
 
-    /// The ensemble that this server would found.
+    /// The ensemble that this server would bootstrap.
     pub fn founding(&self) -> Option<Founding> {
         self.founding.read().clone()
     }
@@ -191,19 +191,19 @@ impl PeerAdmission {
         *self.founding.write() = Some(founding);
     }
 
-    /// The server can identify itself to others from now on.
+    /// Sets the identity that this server presents to peers from now on.
     pub fn set_identity(&self, identity: Identity) {
         *self.identity.write() = Some(identity);
     }
 
-    /// What consensus knows is available from now on.
+    /// Makes the consensus state available for admission decisions.
     pub fn set_view(&self, view: Weak<dyn EnsembleView>) {
         if self.view.set(view).is_err() {
             tracing::error!("peer admission was given two views; report this bug");
         }
     }
 
-    /// The last server with data that has connected, if that was within `span`.
+    /// Returns the last server with data that has connected within `span`.
     pub fn connected_within(&self, span: Duration) -> Option<u64> {
         let empty = Party {
             is_undecided: true,
@@ -252,7 +252,7 @@ impl PeerAdmission {
     /// The standing of this server, as far as `requester` may rely on it.
     fn standing_for(&self, requester: u64) -> Standing {
         match self.view() {
-            // This server may have missed something about the other one.
+            // This server may have missed a change that concerns the requester.
             Some(view) if view.standing() == Standing::Settled && !view.is_current(requester) => {
                 Standing::Unsettled
             }
@@ -325,7 +325,7 @@ impl PeerPolicy for PeerAdmission {
                 );
                 return refuse(RefusalCode::ReusedId, reason);
             }
-            // Newer than known here: this server has not heard of it yet.
+            // The incarnation matches, or is newer and this server has not caught up yet.
             Some(_) => {}
             None if !view.note_incarnation(server, other.incarnation) => {
                 let reason = format!(
@@ -372,7 +372,8 @@ impl PeerPolicy for PeerAdmission {
         {
             cluster.rollback.on_refused(server);
         }
-        // That server may know what became of this ensemble's data. A successor may have numbered its servers differently.
+        // That server may know whether this ensemble was replaced. A successor may have numbered
+        // its servers differently.
         if matches!(refusal.code, Cluster | WrongServer)
             && let Some(view) = self.view()
         {
@@ -389,8 +390,8 @@ impl PeerPolicy for PeerAdmission {
             cluster: status.cluster,
             server: status.server,
             run: status.run,
-            // A server of the first release would found an ensemble by itself, with an id that the
-            // others do not have.
+            // A server of the first release would otherwise bootstrap an ensemble on its own, with
+            // an id that its peers do not have.
             standing: match status.standing {
                 Standing::New | Standing::Founding => Standing::Unsettled,
                 standing => standing,
@@ -415,7 +416,7 @@ impl PeerPolicy for PeerAdmission {
             member: settled.is_some_and(|view| view.is_member(asked.server)),
             acknowledged: settled.and_then(|view| view.acknowledged_by(asked.server)),
             lines: match asked.server {
-                // It is founding an ensemble of these servers.
+                // This server is bootstrapping an ensemble of these servers.
                 NO_SERVER if self.exchange.is_undecided() && has_data => Some(self.lines.clone()),
                 NO_SERVER => settled.and_then(|view| view.member_lines()),
                 _ => {
@@ -430,7 +431,7 @@ impl PeerPolicy for PeerAdmission {
                 }
                 _ => Vec::new(),
             },
-            // Also once it has gone on from them: there may be a server that has missed them.
+            // Reported even after the migration, because a peer may have missed it.
             zookeeper: self.zookeeper,
             has_older_znodes: settled
                 .zip(asked.zookeeper_zxid)
@@ -442,7 +443,7 @@ impl PeerPolicy for PeerAdmission {
             full: view.as_ref().is_some_and(|view| view.is_full()),
             history: view.filter(|_| has_data).map(|view| view.history()),
             founding: self.founding().filter(|_| !has_data),
-            // The port adds it.
+            // The peer port fills this in.
             time_ms: None,
         }
     }

@@ -39,7 +39,7 @@ impl From<request::Reconfig> for ReconfigRequest {
 }
 
 impl ReconfigRequest {
-    /// Reads a request from another server: with its client, and how long it may take.
+    /// Converts a request that a peer forwarded. Also returns its client and its timeout.
     pub fn from_wire(asked: wire::Reconfig) -> (Self, Requester, Duration) {
         let request = Self {
             joining: asked.joining,
@@ -59,7 +59,7 @@ impl ReconfigRequest {
         )
     }
 
-    /// The same for the wire.
+    /// Converts the request for forwarding to the leader.
     pub fn to_wire(&self, requester: &Requester, patience: Duration) -> wire::Reconfig {
         let pair = |id: &Id| (id.scheme.clone(), id.id.clone());
         wire::Reconfig {
@@ -113,10 +113,10 @@ pub enum ReconfigError {
     BadVersion { expected: i64, actual: i64 },
     #[error("{0}")]
     BadArguments(String),
-    /// A number that ZooKeeper would accept.
+    /// A server id that ZooKeeper would accept but that is out of range here.
     #[error("server id {0} is outside the range 0 to {SERVER_ID_MAX}")]
     ServerId(i64),
-    /// ZooKeeper cannot decode these.
+    /// A request that ZooKeeper would fail to decode.
     #[error("{0}")]
     Malformed(String),
     #[error("{0}")]
@@ -126,7 +126,7 @@ pub enum ReconfigError {
     /// The leader's refusal, as another server reports it.
     #[error("{reason}")]
     ByLeader { code: i32, reason: String },
-    /// Nothing was done. Another server may be able to do it.
+    /// Nothing was changed. The request may succeed on another server.
     #[error("this server is not the leader")]
     NotLeader,
     /// The change may still take effect.
@@ -135,7 +135,8 @@ pub enum ReconfigError {
 }
 
 impl ReconfigError {
-    /// The client's error code. `None` if the outcome is unknown: then the connection is closed.
+    /// The error code for the client. `None` if the outcome is unknown, in which case the
+    /// connection is closed.
     pub fn code(&self) -> Option<ErrorCode> {
         Some(match self {
             Self::Disabled => ErrorCode::ReconfigDisabled,
@@ -152,8 +153,8 @@ impl ReconfigError {
     }
 }
 
-/// The members that `request` makes of the present ones. `silent` are present members whose
-/// addresses the ensemble does not have yet.
+/// Computes the members that result from applying `request` to the current ones. `silent` holds
+/// current members whose addresses the ensemble does not have yet.
 ///
 /// # Errors
 ///
@@ -186,7 +187,7 @@ pub fn plan(
     Ok(Plan { voters, members })
 }
 
-/// The members of a complete new list.
+/// Parses a complete new member list.
 fn replace(text: &str) -> Result<BTreeMap<u64, PeerNode>, ReconfigError> {
     let mut members = BTreeMap::new();
     let lines = text.split([',', '\n', '\r']).map(str::trim);
@@ -207,7 +208,7 @@ fn replace(text: &str) -> Result<BTreeMap<u64, PeerNode>, ReconfigError> {
     Ok(members)
 }
 
-/// The present members with some removed, added or changed.
+/// Applies the `leaving` and `joining` lists of an incremental request to the current members.
 fn increment(
     listed: &BTreeMap<u64, PeerNode>,
     request: &ReconfigRequest,
@@ -240,8 +241,8 @@ fn items(text: Option<&str>) -> impl Iterator<Item = &str> {
     items.filter(|item| !item.is_empty())
 }
 
-/// Java fails to read the number before it looks at the request, and answers as for bytes that do
-/// not decode.
+/// Parses a server id. ZooKeeper fails on a non-numeric id before it examines the request, and
+/// responds as it does to an undecodable one.
 fn parse_id(text: &str) -> Result<u64, ReconfigError> {
     let id: i64 = text.trim().parse().map_err(|_| {
         ReconfigError::Malformed(format!("\"{}\" is not a valid server id", text.trim()))
@@ -252,7 +253,7 @@ fn parse_id(text: &str) -> Result<u64, ReconfigError> {
     }
 }
 
-/// Adds or changes a server, unless another one has one of its addresses.
+/// Adds or updates a server. Fails if another server has one of its addresses.
 fn add(members: &mut BTreeMap<u64, PeerNode>, id: u64, line: &str) -> Result<(), ReconfigError> {
     let number =
         u8::try_from(id).map_err(|error| ReconfigError::BadArguments(error.to_string()))?;

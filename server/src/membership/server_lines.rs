@@ -1,8 +1,8 @@
-//! The `server.N` lines of one server, and how those of several compare.
+//! The `server.N` lines of one server, and their comparison across servers.
 //!
-//! Lines are compared by meaning and not as text. Each server may call itself `0.0.0.0`,
-//! `localhost` or by a short name, so hosts are ignored. A server's name is the one that most of
-//! the others use for it.
+//! Lines are compared by meaning, not as text. Each server may call itself `0.0.0.0`, `localhost`
+//! or by a short name, so hosts are ignored. A server's name is the one that most of its peers use
+//! for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::config::{Member, Role, Settings};
 use crate::raft::types::{Membership, PeerNode};
 use crate::security::tls::host_of;
 
-/// Hosts that mean the machine itself, and so tell the others nothing.
+/// Hosts that refer to the local machine, and so are useless to peers.
 const OWN_HOSTS: [&str; 6] = [
     "0.0.0.0",
     "::",
@@ -30,7 +30,8 @@ impl ServerLines {
         Self(by_id.map(|m| (u64::from(m.id), m.clone())).collect())
     }
 
-    /// Parses the texts of [`ServerLines::to_texts`]. `None` if one of them is no `server.N` line.
+    /// Parses the output of [`ServerLines::to_texts`]. Returns `None` if any text is not a valid
+    /// `server.N` line.
     pub fn parse(texts: &[String]) -> Option<Self> {
         let mut members = BTreeMap::new();
         for text in texts {
@@ -41,7 +42,7 @@ impl ServerLines {
         Some(Self(members))
     }
 
-    /// One `server.N=...` for each line.
+    /// Formats each line as `server.N=...`.
     pub fn to_texts(&self) -> Vec<String> {
         self.0.values().map(ToString::to_string).collect()
     }
@@ -62,14 +63,13 @@ impl ServerLines {
         self.0.values()
     }
 
-    /// The participants.
+    /// Returns the ids of the participants.
     pub fn voters(&self) -> BTreeSet<u64> {
         self.with_role(Role::Participant)
             .map(|(id, _)| id)
             .collect()
     }
 
-    /// The observers.
     pub fn observers(&self) -> BTreeMap<u64, PeerNode> {
         self.with_role(Role::Observer)
             .map(|(id, member)| (id, PeerNode::of(member)))
@@ -83,7 +83,7 @@ impl ServerLines {
             .map(|(id, member)| (*id, member))
     }
 
-    /// All servers, in the form that the Raft library's memberships have.
+    /// Returns all servers as nodes of a Raft membership.
     pub fn nodes(&self) -> BTreeMap<u64, PeerNode> {
         let members = self.0.iter();
         members
@@ -99,8 +99,8 @@ impl ServerLines {
             .collect()
     }
 
-    /// Those of a server's `addresses` at which the others look for it: none if there are no others, and none that says
-    /// "this machine", unless all servers are on one.
+    /// Returns those of a server's `addresses` that peers use to reach it. The result is empty
+    /// without peers, and omits loopback and wildcard hosts unless all servers run on one machine.
     pub fn known_to_others(&self, mut addresses: Vec<String>) -> Vec<String> {
         let is_on_one = self.0.values().all(is_loopback);
         let has_others = self.0.len() > 1;
@@ -147,8 +147,8 @@ impl ServerLines {
         })
     }
 
-    /// These lines with each server's most common name. `files` are the lines of several servers
-    /// with the same meaning.
+    /// Returns these lines with each server's most common name. `files` holds the equivalent lines
+    /// of several servers.
     pub fn with_common_names(&self, files: &BTreeMap<u64, Self>) -> Self {
         let settled = self.0.iter().map(|(id, own)| {
             let said = files
@@ -168,14 +168,14 @@ impl ServerLines {
     }
 }
 
-/// The addresses at which the other servers look for this one.
+/// Returns the addresses that peers use to reach this server.
 pub(crate) fn known_addresses(config: &Settings) -> Vec<String> {
     let lines = ServerLines::new(&config.members);
     let own = lines.addresses().remove(&config.server_id.into());
     lines.known_to_others(own.unwrap_or_default())
 }
 
-/// Whether the line says "this machine", which is of no use to other servers.
+/// Returns true if the line's host is a loopback or wildcard address, which is useless to peers.
 pub fn says_this_machine(member: &Member) -> bool {
     let address = member.addresses.first();
     address.is_some_and(|address| is_this_machine(&address.host))
@@ -189,7 +189,7 @@ pub(crate) fn is_everywhere(host: &str) -> bool {
     ["0.0.0.0", "::", "0:0:0:0:0:0:0:0"].contains(&host)
 }
 
-/// Whether other machines cannot connect to the address in the line.
+/// Returns true if the line's host is a loopback address, which other machines cannot reach.
 pub fn is_loopback(member: &Member) -> bool {
     says_this_machine(member) && !member.addresses.iter().any(|it| is_everywhere(&it.host))
 }
