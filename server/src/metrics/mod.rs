@@ -1,7 +1,8 @@
-//! What the server counts about itself.
+//! The server's counters and histograms.
 //!
-//! Counters are relaxed atomics: each is exact, but two of them read together may be a moment apart. What a
-//! request touches on its way is counted on the side first ([`Tally`]), and added once for many of them.
+//! Counters are relaxed atomics: each is exact, but two that are read together may be from slightly
+//! different moments. Counts on the request path are first collected in a [`Tally`], which is added
+//! once for many requests.
 
 mod answers;
 mod disconnect;
@@ -38,13 +39,14 @@ pub use crate::locks::observe::Moment;
 pub use crate::system::summary::Summary;
 pub use crate::system::times::{SharedTimes, Times};
 
-/// Counts since the start, or since the `srst` command for those it resets.
+/// All metrics of a server, counted since startup, or since `srst` for those that it resets.
 #[derive(Debug)]
 pub struct Metrics {
     pub leaders_seen: AtomicU64,
-    /// Writes of etcd's clients whose outcome they were not told.
+    /// Writes of etcd clients that timed out or whose outcome is unknown.
     pub kv_writes_failed: AtomicU64,
-    /// Their calls by path, whether that is unary, and code. All are constants, which bounds it.
+    /// Counts of gRPC calls by path, whether the call is unary, and status code. All keys are
+    /// constants, which bounds the map's size.
     pub grpc_calls: Mutex<BTreeMap<(&'static str, bool, &'static str), u64>>,
     pub grpc: GrpcMetrics,
     pub packets_received: AtomicU64,
@@ -56,24 +58,24 @@ pub struct Metrics {
     pub connection_ends: ConnectionEnds,
     pub sessionless_expired: AtomicU64,
     pub sessions_expired: AtomicU64,
-    /// Clients that came back to a session they had.
+    /// Sessions that a client has resumed.
     pub sessions_resumed: AtomicU64,
-    /// Sessions that were heard from again when most of their timeout was over.
+    /// Sessions that became active again after most of their timeout had elapsed.
     pub sessions_near_expiry: AtomicU64,
-    /// With any scheme; see [`Metrics::on_auth_failed`].
+    /// Authentication failures with any scheme; see [`Metrics::on_auth_failed`].
     pub auth_failed: AtomicU64,
     pub auth_failed_digest: AtomicU64,
     pub auth_failed_sasl: AtomicU64,
     pub auth_failed_x509: AtomicU64,
-    /// Answers that were held back as there had been many wrong passwords.
+    /// Responses that were delayed after many wrong passwords.
     pub auth_delayed: AtomicU64,
     pub commits: AtomicU64,
-    /// How long applying them has taken, and kept readers out.
+    /// The total time spent applying commits, during which reads are blocked.
     pub(crate) applying_us: AtomicU64,
-    /// How long each batch of them has taken.
+    /// The time to apply each batch of commits.
     pub(crate) applying: SharedTimes,
     pub proposals: AtomicU64,
-    /// Entries of another server that leads: received, and applied.
+    /// Entries received from another server as leader. The next field counts those applied.
     pub entries_from_leader: AtomicU64,
     pub commits_of_leader: AtomicU64,
     pub snapshots_sent: AtomicU64,
@@ -81,28 +83,29 @@ pub struct Metrics {
     pub digest_mismatches: AtomicU64,
     pub answers: Answers,
     pub responses: SharedSizes,
-    /// Commands that were applied, whoever has proposed them.
+    /// The sizes of applied commands, regardless of which server proposed them.
     pub commands: SharedSizes,
-    /// From the arrival of a write until it was on its way to the log.
+    /// The time from the arrival of a write until it was proposed.
     pub proposed: SharedTimes,
-    /// From the arrival of a write until its effect could be seen on this server.
+    /// The time from the arrival of a write until its effect was visible on this server.
     pub applied: SharedTimes,
-    /// From the arrival of a write until its answer had gone: the oldest of each system call.
+    /// The time from the arrival of a write until its response was sent, for the oldest write of
+    /// each system call.
     pub sent: SharedTimes,
-    /// As the time of an update, while this server leads others.
+    /// The latency of updates, recorded only while this server leads other servers.
     pub quorum_acks: SharedTimes,
-    /// From the moment that the leader gave a write until it was applied here, by their wall clocks.
+    /// The time from the leader's timestamp of a write until it was applied here, by wall clocks.
     pub propagation: SharedTimes,
     pub snapshot_times: SharedTimes,
-    /// How often this server was without a leader, and how long it took until there was one.
+    /// How often this server was without a leader. The next field records for how long.
     pub searches: AtomicU64,
     pub elections: SharedTimes,
-    /// Those of them that this server has won.
+    /// The durations of the elections that this server won.
     pub elections_won: SharedTimes,
-    /// How long the process stood still, or was starved.
+    /// The durations for which the process was paused or starved.
     pub pauses: SharedTimes,
     pub loading: OnceLock<Loading>,
-    /// Of a leader: how far each other server's wall clock is ahead of its own, at least.
+    /// On the leader: a lower bound on how far each peer's wall clock is ahead of its own.
     pub clocks_ahead_ms: Mutex<BTreeMap<u64, i64>>,
     pub lock_directories: LockDirectories,
     leads_others: AtomicBool,
@@ -116,18 +119,18 @@ pub struct Metrics {
     pub(crate) started_ms: OnceLock<i64>,
 }
 
-/// What it took to read the data at the start.
+/// The cost of loading the data at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loading {
     pub snapshot: Duration,
-    /// The snapshot and the log.
+    /// The time to load both the snapshot and the log.
     pub all: Duration,
-    /// In the log, behind the snapshot.
+    /// The number of log entries after the snapshot.
     pub entries: u64,
 }
 
 impl Metrics {
-    /// Follows so many directories of locks and elections at most.
+    /// Creates metrics that track at most `lock_directories` lock and election directories.
     pub fn new(lock_directories: usize) -> Self {
         Self {
             leaders_seen: AtomicU64::default(),
@@ -187,13 +190,13 @@ impl Metrics {
         }
     }
 
-    /// What the `srst` command sets back to nothing.
+    /// Clears the metrics that the `srst` command resets.
     pub fn reset(&self) {
         self.packets_received.store(0, Relaxed);
         self.answers.reset();
     }
 
-    /// Somebody has failed to prove who it is.
+    /// Counts a failed authentication attempt.
     pub fn on_auth_failed(&self, scheme: &str) {
         self.auth_failed.fetch_add(1, Relaxed);
         let by_scheme = match scheme {
@@ -205,13 +208,13 @@ impl Metrics {
         by_scheme.fetch_add(1, Relaxed);
     }
 
-    /// Of all answers since the start, or the last reset.
+    /// Summarizes the latency of all responses since startup or the last reset.
     pub fn latency(&self) -> Summary {
         let reads = self.answers.reads().summary;
         reads.with(self.answers.updates().summary)
     }
 
-    /// Adds what was counted on the side.
+    /// Adds the responses counted in `tally`.
     pub fn add(&self, tally: &Tally) {
         if let Some(responses) = tally.responses {
             self.answers.add(tally);
@@ -219,13 +222,14 @@ impl Metrics {
         }
     }
 
-    /// This server leads others, or follows one. It does neither alone, and without a leader.
+    /// Records whether this server leads peers or follows one. Both are false if it is standalone
+    /// or has no leader.
     pub fn set_role(&self, leads_others: bool, follows: bool) {
         self.leads_others.store(leads_others, Relaxed);
         self.follows.store(follows, Relaxed);
     }
 
-    /// Adds what was counted while entries were applied, which took so long.
+    /// Adds the counts from a batch of `commits` entries, which took `took_us` to apply.
     pub fn add_applied(&self, tally: &Tally, commits: u64, took_us: u64) {
         self.add(tally);
         self.commits.fetch_add(commits, Relaxed);
@@ -275,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_threads_have_counted_is_one_sum() {
+    fn tallies_from_several_threads_are_summed() {
         const THREADS: u64 = 20;
         let metrics = Metrics::new(0);
         std::thread::scope(|scope| {
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_applied_after_it_is_committed_and_a_majority_counts_where_there_is_one() {
+    fn add_applied_includes_apply_time_and_counts_by_role() {
         let metrics = Metrics::new(0);
         let mut tally = Tally::default();
         tally.on_update(OpCode::Create, 30, 20);
@@ -311,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_forgets_latencies() {
+    fn reset_clears_latencies() {
         let metrics = Metrics::new(0);
         let mut tally = Tally::default();
         tally.on_read(None, 10, 100);
