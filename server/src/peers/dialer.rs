@@ -47,7 +47,7 @@ pub(crate) trait HostCheck: std::fmt::Debug + Send + Sync {
     fn check(&self, host: PeerIdentity) -> BoxFuture<'_, Result<(), Refusal>>;
 }
 
-/// The other servers. Clones share them.
+/// A handle for sending requests to peers. Clones share the connections.
 #[derive(Clone, Debug)]
 pub struct Peers {
     policy: Arc<dyn PeerPolicy>,
@@ -114,8 +114,8 @@ impl Peers {
         }
     }
 
-    /// Keeps the lanes to the members open that this server would need after any election, until the next call. `None` leaves
-    /// all lanes to be dialled on request.
+    /// Keeps open the lanes to members that this server would need after any election, until the
+    /// next call. With `None`, all lanes are dialled on demand.
     pub(crate) fn keep_lanes_open(&self, own_and_voters: Option<(u64, &BTreeSet<u64>)>) {
         for (server, known) in &*self.known.lock() {
             let mut lanes = Vec::new();
@@ -157,19 +157,20 @@ impl Peers {
         }
     }
 
-    /// Returns what is wrong with the lookups of the host names of `server`.
+    /// Returns the most severe fault, if any, in resolving the host names of `server`.
     pub(crate) fn lookup_fault(&self, server: u64) -> Option<LookupFault> {
         let names = self.book.addresses(server).into_iter();
         names.filter_map(|name| self.names.fault(&name)).max()
     }
 
-    /// Has connections to them encrypted.
+    /// Sets the TLS configuration for connections to peers.
     #[must_use]
     pub fn with_tls(self, tls: Option<Arc<PeerTls>>) -> Self {
         Self { tls, ..self }
     }
 
-    /// A handle that also looks for `server` at `address`, for status requests to a server that is not a member yet.
+    /// Returns a handle that also tries `address` for `server`, for status requests to a server
+    /// that is not a member yet.
     pub(crate) fn at(&self, server: u64, address: String) -> Self {
         let book = AddressBook::new([(server, self.book.addresses(server))].into());
         book.set_agreed([(server, address)].into());
@@ -180,7 +181,7 @@ impl Peers {
         }
     }
 
-    /// A handle whose requests have a lane of their own, for tests with large packets.
+    /// Returns a handle whose requests use a separate lane, for health checks with large packets.
     pub(crate) fn on_echo_lane(&self) -> Self {
         Self {
             request_lane: LaneId::Echo,
@@ -188,17 +189,15 @@ impl Peers {
         }
     }
 
-    /// The network that connects them.
     pub(crate) fn network(&self) -> &dyn Network {
         &*self.network
     }
 
-    /// Their addresses.
     pub fn book(&self) -> &AddressBook {
         &self.book
     }
 
-    /// Sets the members. Requests to others fail from now on, except on open lanes.
+    /// Sets the members. From now on, requests to non-members fail, except on open lanes.
     pub fn set_members(&self, servers: &BTreeSet<u64>) {
         self.known.lock().retain(|server, known| {
             if !servers.contains(server) {
@@ -238,7 +237,7 @@ impl Peers {
         known.ok_or(PeerError::Unknown(server))
     }
 
-    /// A lane to `server`, for requests that are answered in order. It has a connection of its own.
+    /// Returns a lane to `server` with its own connection, for requests that are answered in order.
     pub fn lane(&self, server: u64, lane: Lane) -> RpcLane {
         let target = Arc::clone(self.learn(server).target());
         RpcLane::new(Link::new(target, false), lane.into(), None)
@@ -379,8 +378,8 @@ impl Peers {
         ForwardStream::open(self.find(server)?.link, term, patience).await
     }
 
-    /// Whether no process listens where `server` should, as the machines there say themselves. Without an answer
-    /// that is not known, and this is `false`.
+    /// Returns true if the hosts of `server` actively refuse connections, so no process listens
+    /// there. Returns false if they do not respond.
     pub async fn is_port_closed(&self, server: u64) -> bool {
         match self.find(server) {
             Ok(known) => is_port_closed(known.link.target()).await,
@@ -393,7 +392,7 @@ impl Peers {
         is_host_reachable(&self.target(server)).await
     }
 
-    /// Asks a server for its status. Neither of the two need belong to an ensemble.
+    /// Requests a server's status. Neither side needs to belong to an ensemble.
     ///
     /// # Errors
     ///
@@ -405,7 +404,7 @@ impl Peers {
         let is_remembered = connection.is_remembered;
         let opened = open(&target, connection, kinds, &asked, HANDSHAKE_PATIENCE).await;
         let status: Result<ServerStatus, _> = opened.map(|(status, ..)| status);
-        // A status names no incarnation, so it has to come from the very process of the last handshake.
+        // A status has no incarnation, so it must come from the same process as the last handshake.
         let found = status.as_ref().map(|it| (it.cluster, it.server, it.run));
         match is_remembered && found.ok() != known.map(|it| (it.cluster, it.server, it.run)) {
             false => status,
@@ -442,7 +441,7 @@ impl Peers {
         open(&target, connection, kinds, request, wait).await
     }
 
-    /// Asks a server, if it leads, to take this one in again.
+    /// Sends a rejoin request to `server`, which serves it only if it is the leader.
     ///
     /// # Errors
     ///

@@ -4,8 +4,8 @@
 //! itself, and the body is MessagePack. A response has the call number of its request. Memory is
 //! allocated for bytes that have arrived, not for the announced length.
 //!
-//! TCP's checksum misses some damage, such as two exchanged words, so a CRC-32C follows the length and another the body:
-//! see [`Framing`].
+//! TCP's checksum misses some corruption, such as two swapped words, so one CRC-32C follows the
+//! length and another follows the body: see [`Framing`].
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -21,20 +21,20 @@ use crate::system::log_limit::LogLimit;
 
 use super::traffic::PeerTraffic;
 
-/// The first bytes of every connection, which tell a peer from anything else.
+/// The first bytes of every connection, which distinguish a peer from any other client.
 const MAGIC: u64 = u64::from_be_bytes(*b"QuPeers\x01");
 
-/// Kind and call, which follow the length.
+/// The size of the kind and call fields, which follow the length.
 pub(super) const HEAD_BYTES: usize = 1 + 8;
-/// The longest frame: the longest log entry, and room for what a batch adds.
+/// The maximum frame size: the largest log entry plus the overhead of a batch.
 pub(super) const FRAME_BYTES_MAX: usize = ENTRY_BYTES_MAX + (8 << 20);
-/// The longest frame before the end of the handshake.
+/// The maximum frame size until the handshake is complete.
 pub(super) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
-/// The longest response that needs no handshake.
+/// The maximum size of a response to a request that needs no handshake.
 pub const STATUS_BYTES_MAX: usize = 64 << 10;
-/// Most bytes to allocate ahead for the rest of a frame.
+/// The maximum number of bytes to allocate in advance for the rest of a frame.
 const READ_AHEAD_BYTES: usize = 256 << 10;
-/// So that a batch of small entries needs few system calls.
+/// The minimum allocation for reads, so that a batch of small entries needs few system calls.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// A read buffer with less free space than this is replaced.
 const SPARE_BYTES_MIN: usize = 2 << 10;
@@ -46,7 +46,7 @@ const VERSION_WITH_CHECKSUMS: u16 = 3;
 /// Where the frames of a connection have their checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// Nowhere: protocol versions 1 and 2.
+    /// No checksum: protocol versions 1 and 2.
     Plain,
     /// In the call number, before a version is agreed. Earlier releases send 0 there, and ignore it.
     Opening,
@@ -118,12 +118,12 @@ fn length_checksum(length: u32) -> [u8; CHECKSUM_BYTES] {
     crc32c::crc32c(&length.to_be_bytes()).to_be_bytes()
 }
 
-/// Never 0.
+/// Returns the checksum for `Framing::Opening`, which is never 0.
 fn opening_checksum(kind: u8, body: &[u8]) -> u64 {
     1 << 32 | u64::from(crc32c::crc32c_append(kind.into(), body))
 }
 
-/// The kind of a frame. The numbers are sent, so they must not change.
+/// The kind of a frame. The numbers are part of the wire format and must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -137,7 +137,8 @@ pub enum Kind {
     Status = 10,
     /// The request failed, with the reason as text.
     Failed = 6,
-    /// The request is still being worked on. From protocol version 4, also a progress report or the claim of a lane.
+    /// The request is still in progress. From protocol version 4, also a progress report or the
+    /// claim of a lane.
     Busy = 7,
 
     Append = 16,
@@ -240,7 +241,7 @@ impl Frame {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: it has another form.
+    /// [`WireError`]: the body is not a valid `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, WireError> {
         decode(&self.body)
     }
@@ -255,7 +256,7 @@ impl Frame {
 ///
 /// # Errors
 ///
-/// [`WireError`]: it is too long. Then nothing is appended.
+/// [`WireError`]: the frame is too long. Nothing is appended in that case.
 pub fn encode<T: Serialize>(
     out: &mut BytesMut,
     kind: Kind,
@@ -301,7 +302,7 @@ fn announced_length(length: usize) -> Result<u32, WireError> {
 ///
 /// # Errors
 ///
-/// [`WireError`]: it has another form.
+/// [`WireError`]: the body is not a valid `T`.
 pub fn decode<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, WireError> {
     Ok(rmp_serde::from_slice(body)?)
 }
@@ -345,12 +346,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.read_bytes
     }
 
-    /// Keeps `gauge` at the number of bytes that have arrived of the next frame.
+    /// Keeps `gauge` at the number of bytes received so far of the next frame.
     pub(super) fn show_progress_in(&mut self, gauge: &Arc<AtomicU64>) {
         self.progress = Some(Arc::clone(gauge));
     }
 
-    /// The number of bytes that have arrived, and are in no frame that was returned.
+    /// The number of bytes that have been received but not yet returned in a frame.
     pub(super) fn buffered(&self) -> usize {
         self.buffer.len()
     }
@@ -361,26 +362,26 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// The connection.
     pub fn io(&self) -> &R {
         &self.io
     }
 
-    /// Sets the longest frame.
+    /// Sets the maximum frame size.
     pub fn take_up_to(&mut self, bytes: usize) {
         self.limit = bytes;
     }
 
-    /// Allows the longest frames from now on.
+    /// Raises the frame size limit to its maximum, and restarts the count of received bytes.
     pub fn handshake_done(&mut self) {
         (self.limit, self.read_bytes) = (FRAME_BYTES_MAX, self.buffer.len() as u64);
     }
 
-    /// The next frame; `None` at the end of the stream. Cancel safe: what was read is kept.
+    /// Reads the next frame, or returns `None` at the end of the stream. Cancel safe: partial
+    /// frames stay buffered.
     ///
     /// # Errors
     ///
-    /// The connection's, or a [`WireError`] in an [`io::Error`].
+    /// An I/O error, or a [`WireError`] wrapped in an [`io::Error`].
     pub async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
             if let Some(frame) = self.take()? {
@@ -498,7 +499,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         &self.io
     }
 
-    /// Applies to the frames that are queued from now on.
+    /// Sets the framing of the frames that are queued from now on.
     pub(super) fn set_framing(&mut self, framing: Framing) {
         self.framing = framing;
     }
@@ -521,7 +522,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: it is too long.
+    /// [`WireError`]: the frame is too long.
     pub fn queue<T: Serialize>(
         &mut self,
         kind: Kind,
@@ -539,7 +540,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: it is too long.
+    /// [`WireError`]: the frame is too long.
     pub fn queue_encoded(&mut self, kind: Kind, call: u64, body: &[u8]) -> Result<(), WireError> {
         let length = announced_length(HEAD_BYTES + body.len())?;
         let start = self.framing.begin(&mut self.buffer);
@@ -571,7 +572,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// # Errors
     ///
-    /// The connection's.
+    /// Writing to the connection failed.
     pub async fn flush(&mut self) -> io::Result<()> {
         while !self.buffer.is_empty() {
             self.write_some().await?;
@@ -583,7 +584,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// # Errors
     ///
-    /// The connection's.
+    /// Writing to the connection failed.
     pub async fn write_some(&mut self) -> io::Result<()> {
         let written = self.io.write_buf(&mut self.buffer).await?;
         if written == 0 {
@@ -601,7 +602,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 }
 
-/// The two directions of a new connection.
+/// Wraps the two halves of a new connection, with the framing for the handshake.
 pub(super) fn opening<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     (reader, writer): (R, W),
 ) -> (FrameReader<R>, FrameWriter<W>) {
@@ -615,7 +616,7 @@ pub(super) fn opening<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 ///
 /// # Errors
 ///
-/// The connection's.
+/// Writing to the connection failed.
 pub async fn send_first_frame<W: AsyncWrite + Unpin, T: Serialize>(
     writer: &mut FrameWriter<W>,
     kind: Kind,
@@ -626,11 +627,11 @@ pub async fn send_first_frame<W: AsyncWrite + Unpin, T: Serialize>(
     writer.flush().await
 }
 
-/// Reads the magic number and the first frame on the other side.
+/// Reads the magic number and the first frame on the accepting side.
 ///
 /// # Errors
 ///
-/// The connection's; [`WireError::Magic`] if it is no peer's.
+/// An I/O error, or [`WireError::Magic`] if the other side is not a peer.
 pub async fn read_first_frame<R: AsyncRead + Unpin>(
     reader: &mut FrameReader<R>,
 ) -> io::Result<Frame> {
@@ -662,7 +663,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_with_a_flipped_bit_or_two_exchanged_words_is_refused() {
+    fn frame_with_a_flipped_bit_or_swapped_words_is_rejected() {
         for (framing, call) in [(Framing::Opening, 0), (Framing::Checked, 7)] {
             let intact = written(framing, call);
             let plain = read(Framing::Plain, &written(Framing::Plain, call));
@@ -711,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn opening_frames_are_exchanged_with_releases_that_have_no_checksums() {
+    fn opening_frames_are_compatible_with_releases_without_checksums() {
         let (old, new) = (written(Framing::Plain, 0), written(Framing::Opening, 0));
         let (kind, _, body) = read(Framing::Plain, &new).unwrap().unwrap();
         assert_eq!(read(Framing::Opening, &old).unwrap(), Some((kind, 0, body)));

@@ -2,12 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The oldest and the newest protocol version of this program. In the second, entries and snapshots may hold the
-/// key-value store. In the third, frames have checksums. In the fourth, receivers report their progress.
+/// The oldest and the newest supported protocol version.
+///
+/// From version 2, entries and snapshots may hold the key-value store. From version 3, frames have
+/// checksums. From version 4, receivers report their progress.
 pub const VERSIONS: (u16, u16) = (1, 4);
 
-/// The purpose of a connection. Each lane has its own TCP connection, so that none waits for
-/// another. The numbers are sent, so they must not change.
+/// The purpose of a connection. Each lane has its own TCP connection, so that none blocks another.
+/// The numbers are part of the wire format and must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum Lane {
@@ -56,9 +58,9 @@ pub struct PeerIdentity {
     /// The ensemble's id.
     pub cluster: u64,
     pub server: u64,
-    /// Identifies the server's data: drawn when its data directory was initialised.
+    /// Identifies the server's data. Chosen when its data directory was initialised.
     pub incarnation: u64,
-    /// Identifies the process: drawn at its start.
+    /// Identifies the process. Chosen at random at startup.
     pub run: u32,
 }
 
@@ -69,7 +71,7 @@ pub struct Hello {
     pub versions: (u16, u16),
     pub lane: Lane,
     pub from: PeerIdentity,
-    /// The server that is meant.
+    /// The server that the dialler intends to reach.
     pub to: u64,
     /// The term of the leader that forwarded writes are meant for, unless their frames name a later one; 0 on other lanes.
     pub term: u64,
@@ -92,7 +94,7 @@ pub enum RefusalCode {
     Cluster,
     /// This is not the server that was dialled.
     WrongServer,
-    /// The server is known with other data.
+    /// The ensemble has recorded a different data directory for this server id.
     ReusedId,
     /// Not a member of the ensemble.
     Stranger,
@@ -159,97 +161,99 @@ pub struct Probe {
     pub server: u64,
 }
 
-/// A server that has lost its data asks the leader to take it in with a new incarnation.
+/// A request to the leader, from a server that has lost its data, to rejoin with a new incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rejoin {
     pub cluster: u64,
     pub server: u64,
-    /// Higher than the one that it was known by.
+    /// The new incarnation, which must be higher than the recorded one.
     pub incarnation: u64,
-    /// Drawn at its start: the leader takes in only the process that it finds at the server's address. `None`
-    /// from releases before 0.2.0.
+    /// Identifies the sender's process: the leader accepts only the process that it finds at the
+    /// server's address. `None` from releases before 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<u32>,
 }
 
-/// The answer to a [`Probe`].
+/// The response to a [`Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probed {
-    /// The ensemble that the server belongs to or would found.
+    /// The ensemble that the server belongs to or would bootstrap.
     pub cluster: u64,
     pub server: u64,
-    /// Drawn at the server's start. A server that finds another run at its own address shares its
+    /// Chosen at random at startup. A server that finds another run at its own address shares its
     /// id with another process.
     pub run: u32,
     pub standing: Standing,
-    /// The sender's incarnation, if known. Only a settled server can tell.
+    /// The requester's incarnation, if known. Only a settled server reports it.
     pub known: Option<u64>,
-    /// Whether the sender is a member.
+    /// Whether the requester is a member.
     pub member: bool,
 }
 
-/// Asks for a server's status: before joining an ensemble, and as the leader before changing the
-/// members. Unlike a [`Hello`] it is never refused.
+/// A request for a server's status, sent before joining an ensemble, and by the leader before a
+/// membership change. Unlike a [`Hello`], it is never refused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StatusAsked {
     pub server: u64,
     /// The ensemble of the sender's data; 0 without data.
     pub cluster: u64,
-    /// Drawn at the sender's start.
+    /// Identifies the sender's process.
     pub run: u32,
-    /// The last zxid of the znodes that ZooKeeper has left the sender, if there are any.
+    /// The last zxid of the ZooKeeper data that the sender found, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zookeeper_zxid: Option<i64>,
 }
 
-/// The answer to a [`StatusAsked`].
+/// The response to a [`StatusAsked`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerStatus {
     /// The ensemble of the server's data; 0 without data.
     pub cluster: u64,
     pub server: u64,
-    /// Drawn at the server's start. A server that finds another run at its own address shares its
+    /// Chosen at random at startup. A server that finds another run at its own address shares its
     /// id with another process.
     pub run: u32,
     pub standing: Standing,
-    /// The sender's incarnation, if known. Only a settled server can tell.
+    /// The requester's incarnation, if known. Only a settled server reports it.
     #[serde(default)]
     pub known: Option<u64>,
-    /// Whether the sender is a member.
+    /// Whether the requester is a member.
     #[serde(default)]
     pub member: bool,
-    /// The last entry that the sender has acknowledged. Only its leader knows.
+    /// The last entry that the requester has acknowledged. Only the leader reports it.
     #[serde(default)]
     pub acknowledged: Option<u64>,
-    /// The `server.N` lines in its configuration. `None` from the first release.
+    /// The `server.N` lines in the server's configuration. `None` from the first release.
     #[serde(default)]
     pub lines: Option<Vec<String>>,
-    /// The voters according to its data.
+    /// The voters according to the server's data.
     #[serde(default)]
     pub voters: Vec<u64>,
-    /// A summary of its data; `None` without data.
+    /// A summary of the server's data; `None` without data.
     #[serde(default)]
     pub history: Option<History>,
-    /// The ensemble that it supports, or that it has founded and that had no leader yet.
+    /// The ensemble whose bootstrap the server supports, or that it has bootstrapped and that has
+    /// had no leader yet.
     #[serde(default)]
     pub founding: Option<Founding>,
-    /// Older ensembles that this one's data come from.
+    /// Older ensembles that this ensemble's data came from.
     #[serde(default)]
     pub continued: Vec<u64>,
-    /// What ZooKeeper has left this server, which has no data of its own yet.
+    /// A summary of the ZooKeeper or etcd data that the server found for migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<ZookeeperHistory>,
-    /// Whether this server has znodes that are as old as the sender's `zookeeper_zxid`.
+    /// Whether the server has znodes created at or before the requester's `zookeeper_zxid`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_older_znodes: Option<bool>,
-    /// Whether this server sends its clients to others, before it is stopped.
+    /// Whether the server is moving its clients to peers before it is stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// Its wall clock, in milliseconds since 1970. `None` before it has started, and from releases before 0.2.0.
+    /// The server's wall clock, in milliseconds since 1970. `None` during startup, and from
+    /// releases before 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<i64>,
-    /// Whether its disk is full, so that it takes no writes of clients.
+    /// Whether the server's disk is full, so that it accepts no client writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub full: bool,
 }
@@ -279,7 +283,7 @@ impl From<Probed> for ServerStatus {
     }
 }
 
-/// A summary of a server's data, for people who have to choose between several.
+/// A summary of a server's data, for operators who must choose between several servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
@@ -287,13 +291,13 @@ pub struct History {
     pub znodes: u64,
     /// Clients have never written, so nothing would be lost.
     pub unused: bool,
-    /// Of etcd's clients.
+    /// The number of keys in the etcd key-value store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
 }
 
 impl History {
-    /// `5 znodes, 20 keys, last zxid 0x1f`.
+    /// Formats the summary, such as `5 znodes, 20 keys, last zxid 0x1f`.
     pub(crate) fn describe(&self) -> String {
         let keys = self
             .keys
@@ -306,7 +310,8 @@ impl History {
     }
 }
 
-/// How far the data go that ZooKeeper has left a server. The greatest wins, as in ZooKeeper's election.
+/// The position of the ZooKeeper data that a server found. The greatest wins, as in ZooKeeper's
+/// election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ZookeeperHistory {
@@ -318,14 +323,14 @@ pub struct ZookeeperHistory {
     pub znodes: u64,
 }
 
-/// A proposed ensemble. All its founders begin with exactly this.
+/// A proposed ensemble. All servers that bootstrap it start from exactly these values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
     /// The server that proposes it.
     pub by: u64,
     /// The ensemble's new id.
     pub cluster: u64,
-    /// All others are higher.
+    /// The ensemble's initial zxid; all later ones are higher.
     pub first_zxid: i64,
     /// The `server.N` lines of its members.
     pub lines: Vec<String>,
@@ -335,13 +340,13 @@ pub struct Founding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum Standing {
-    /// It has no data and has never voted.
+    /// The server has no data and has never voted.
     New,
-    /// It has founded an ensemble that has had no leader yet.
+    /// The server has bootstrapped an ensemble that has had no leader yet.
     Founding,
-    /// It has data, but may lag behind its ensemble.
+    /// The server has data, but may lag behind its ensemble.
     Unsettled,
-    /// It is up to date with its ensemble.
+    /// The server is up to date with its ensemble.
     Settled,
 }
 

@@ -1,10 +1,10 @@
 //! The peer port: how the servers of an ensemble talk to each other.
 //!
-//! Each server dials each other one, with a connection ("lane") for each kind of traffic, so that a
-//! snapshot delays no heartbeat. In the handshake both sides identify themselves, and either may
-//! refuse ([`PeerPolicy`]), with a reason that both log once. This module knows neither Raft nor
-//! the contents of commands: it carries the structs of [`wire`] from one [`Service`] to another.
-//! `dialer/link_state.rs` decides when a connection is replaced.
+//! Each server dials every peer, with one connection ("lane") for each kind of traffic, so that a
+//! snapshot never delays a heartbeat. In the handshake both sides identify themselves, and either
+//! may refuse ([`PeerPolicy`]), with a reason that both log once. This module knows neither Raft
+//! nor the contents of commands: it carries the structs of [`wire`] from one [`Service`] to
+//! another. `dialer/link_state.rs` decides when a connection is replaced.
 
 mod address_book;
 pub mod dialer;
@@ -44,7 +44,7 @@ use self::wire::{
 use crate::system::clock::{Clock as _, SystemClock};
 
 /// Decides which servers this one talks to. Called at every handshake on both sides, so it must not
-/// wait.
+/// block.
 pub trait PeerPolicy: Debug + Send + Sync + 'static {
     /// This server's identity; `None` before it has joined an ensemble.
     fn own_identity(&self) -> Option<PeerIdentity>;
@@ -53,7 +53,7 @@ pub trait PeerPolicy: Debug + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`Refusal`]: why it is refused.
+    /// [`Refusal`]: the reason for refusing the server.
     fn admit(&self, other: PeerIdentity) -> Result<(), Refusal>;
 
     /// The oldest and the newest protocol version that this server speaks now.
@@ -61,19 +61,21 @@ pub trait PeerPolicy: Debug + Send + Sync + 'static {
         wire::VERSIONS
     }
 
-    /// A server with data of `cluster` has connected. Nothing about it has been checked yet, except for its certificate chain.
+    /// Called when a server with data of `cluster` has connected. Only its certificate chain has
+    /// been verified so far.
     fn on_contact(&self, _server: u64, _cluster: u64) {}
 
-    /// One of the two servers has refused the other.
+    /// Called when this server has refused the peer, or the peer has refused this server.
     fn on_refused(&self, _server: u64, _refusal: &Refusal) {}
 
-    /// The answer to a probe from a server of the first release that has not joined yet.
+    /// Responds to a probe from a server of the first release that has not joined yet.
     fn probed(&self, probe: Probe) -> Probed;
 
     /// This server's status.
     fn status(&self, asked: StatusAsked) -> ServerStatus;
 
-    /// Lets this server take part in founding an ensemble. By default, it responds as release 0.2.0 does.
+    /// Lets this server take part in bootstrapping an ensemble. By default, it responds as release
+    /// 0.2.0 does.
     fn status_extension(&self) -> Option<StatusExtension> {
         None
     }
@@ -91,7 +93,7 @@ pub trait Service: Send + Sync + 'static {
         SystemClock::new().wall_ms()
     }
 
-    /// The bytes of entries that may wait for the disk, as far as memory limits that.
+    /// The memory limit, in bytes, on entries that wait to be written to disk.
     #[doc(hidden)]
     fn appended_bytes_max(&self) -> usize {
         usize::MAX
@@ -115,7 +117,7 @@ pub trait Service: Send + Sync + 'static {
         transfer: Transfer,
     ) -> impl Future<Output = Result<Transferred, ServiceError>> + Send;
 
-    /// Begins to receive a snapshot, or says at once that this server follows another leader.
+    /// Starts receiving a snapshot, or responds immediately if this server follows another leader.
     fn begin_snapshot(
         &self,
         leader: Ballot,
@@ -133,7 +135,8 @@ pub trait Service: Send + Sync + 'static {
         std::future::ready(Err(request.unknown()))
     }
 
-    /// A server that has lost its data asks to be taken in again, from `address`. It was not admitted.
+    /// Serves a rejoin request from a server at `address` that has lost its data. The sender has
+    /// not passed admission.
     fn rejoin(
         &self,
         rejoin: Rejoin,
@@ -146,11 +149,11 @@ pub trait Service: Send + Sync + 'static {
 
 /// Receives writes that another server forwards.
 pub trait Forwarded: Send + 'static {
-    /// The next writes, in order.
+    /// Accepts the next writes, in order.
     ///
     /// # Errors
     ///
-    /// Why the stream ends. No later write may be accepted.
+    /// The reason for ending the stream. No later write may be accepted.
     fn take(&mut self, commands: Vec<BytesMut>) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Resolves when an accepted write has been rejected since this last resolved. The sender is then notified. Cancel safe.

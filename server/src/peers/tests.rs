@@ -1,4 +1,4 @@
-//! Both sides of the peer port on one machine: refusals, waiting, and failures.
+//! Tests of both sides of the peer port on one machine: refusals, timeouts and failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,7 +22,7 @@ use super::wire::{FrameReader, FrameWriter, Hello, Kind, Standing, VERSIONS, sen
 use super::*;
 use crate::system::network::{Listener, Network, Stream, SystemNetwork};
 
-/// Enough time for anything on one machine.
+/// A generous timeout for any operation on one machine.
 const PATIENCE: Duration = Duration::from_secs(10);
 const BALLOT: Ballot = Ballot {
     term: 4,
@@ -30,7 +30,7 @@ const BALLOT: Ballot = Ballot {
     won: true,
 };
 
-/// Refuses what a test tells it to.
+/// A policy that refuses peers whenever `refuses` is set.
 #[derive(Debug)]
 struct TestPolicy {
     me: Option<PeerIdentity>,
@@ -87,7 +87,7 @@ impl PeerPolicy for TestPolicy {
     }
 }
 
-/// Answers at once, except for requests that a test holds back.
+/// A service that responds immediately, except to requests that a test holds back.
 #[derive(Debug)]
 struct TestService {
     release: Notify,
@@ -234,14 +234,14 @@ async fn host() -> Host {
     host
 }
 
-/// And server 1, which dials it.
+/// Starts server 2, and returns it with the `Peers` of server 1, which dials it.
 async fn host_and_peers() -> (Host, Peers) {
     let host = host().await;
     let peers = peers(&TestPolicy::of(1), &host.address);
     (host, peers)
 }
 
-/// The same, if server 1 supports no later version of the protocol.
+/// Like `host_and_peers`, but server 1 supports protocol versions only up to `newest_version`.
 async fn host_and_peers_of_version(newest_version: u16) -> (Host, Peers) {
     let (host, mut policy) = (host().await, TestPolicy::of(1));
     Arc::get_mut(&mut policy).unwrap().newest_version = newest_version;
@@ -253,7 +253,8 @@ async fn host_not_open() -> Host {
     host_with(Links::default(), None).await
 }
 
-/// With peers, it checks who answers at the address of a server that connects.
+/// Starts server 2. With `peers`, it checks which process responds at the address of a server that
+/// connects.
 async fn host_with(links: Links, peers: Option<Peers>) -> Host {
     host_as(TestPolicy::of(2), links, peers).await
 }
@@ -286,12 +287,12 @@ async fn host_as(policy: Arc<TestPolicy>, links: Links, peers: Option<Peers>) ->
     }
 }
 
-/// Server 1, dialling server 2 at `address`.
+/// Returns a dialler for server 2 at `address`.
 fn peers(policy: &Arc<TestPolicy>, address: &str) -> Peers {
     peers_with(policy, 2, &[address])
 }
 
-/// Server 1, dialling another one.
+/// Returns a dialler for `server` at `addresses`.
 fn peers_with(policy: &Arc<TestPolicy>, server: u64, addresses: &[&str]) -> Peers {
     let addresses = addresses.iter().map(|address| (*address).to_owned());
     let book = AddressBook::new(BTreeMap::from([(server, addresses.collect())]));
@@ -312,7 +313,7 @@ async fn ask(
     peers.ask(2, request, patience).await
 }
 
-/// The answer to who asked for a read index.
+/// The response to a read index request.
 fn confirmed(index: u64) -> PeerResponse {
     let expiring = Vec::new();
     PeerResponse::Confirmed { index, expiring }
@@ -329,7 +330,7 @@ async fn ask_vote(peers: &Peers, kind: Kind) -> Result<Voted, PeerError> {
     voted.await
 }
 
-/// Where nobody listens.
+/// Returns an address on which nothing listens.
 fn nowhere() -> String {
     format!("127.0.0.1:{}", reserve_port())
 }
@@ -366,7 +367,7 @@ fn refusal_of<T: Debug>(result: Result<T, PeerError>) -> Refusal {
 }
 
 #[tokio::test]
-async fn an_extra_request_may_gain_fields_and_an_unknown_one_fails_alone() {
+async fn extra_request_tolerates_new_fields_and_an_unknown_one_does_not_affect_others() {
     #[derive(serde::Serialize)]
     struct Newer {
         added: bool,
@@ -397,7 +398,7 @@ async fn an_extra_request_may_gain_fields_and_an_unknown_one_fails_alone() {
 }
 
 #[tokio::test]
-async fn questions_votes_and_entries_are_answered() {
+async fn requests_votes_and_appends_get_responses() {
     let (_host, peers) = host_and_peers().await;
     let answer = ask(&peers, &[7, 8], PATIENCE).await.unwrap();
     assert_eq!(answer, confirmed(102));
@@ -408,7 +409,7 @@ async fn questions_votes_and_entries_are_answered() {
 }
 
 #[tokio::test]
-async fn what_the_service_cannot_do_is_an_error_and_not_an_answer() {
+async fn service_error_reaches_the_caller_as_failed() {
     let (_host, peers) = host_and_peers().await;
     let voted = ask_vote(&peers, Kind::PreVote).await;
     let reason = "no".to_owned();
@@ -432,7 +433,7 @@ async fn a_refusal_reaches_the_caller_with_its_reason() {
         let forward = peers.open_forward(2, 1, PATIENCE).await;
         assert_eq!(refusal_of(forward), refusal);
     }
-    // The policy is asked each time.
+    // The policy is consulted on every handshake.
     *host.policy.refuses.lock() = None;
     let peers = peers(&TestPolicy::of(1), &host.address);
     ask(&peers, &[], PATIENCE).await.unwrap();
@@ -440,7 +441,7 @@ async fn a_refusal_reaches_the_caller_with_its_reason() {
 
 /// The server that answers may not be the intended one.
 #[tokio::test]
-async fn the_caller_refuses_as_well() {
+async fn dialler_applies_its_own_policy() {
     let host = host().await;
     let policy = TestPolicy::of(1);
     let refusal = Refusal::new(RefusalCode::ReusedId, "not that one");
@@ -450,7 +451,7 @@ async fn the_caller_refuses_as_well() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_looked_for_elsewhere_refuses() {
+async fn server_dialled_under_another_id_refuses() {
     let host = host().await;
     let peers = peers_with(&TestPolicy::of(1), 3, &[&host.address]);
     let error = peers.ask(3, PeerRequest::Digests, PATIENCE).await;
@@ -464,7 +465,7 @@ async fn a_server_that_is_looked_for_elsewhere_refuses() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_still_starting_says_so_and_answers_probes() {
+async fn starting_server_refuses_handshakes_but_answers_probes() {
     let host = host_not_open().await;
     let peers = peers(&TestPolicy::of(1), &host.address);
     let refusal = refusal_of(ask(&peers, &[], PATIENCE).await);
@@ -488,7 +489,7 @@ async fn a_server_that_is_still_starting_says_so_and_answers_probes() {
 }
 
 #[tokio::test]
-async fn a_server_that_was_not_admitted_may_still_ask_to_be_taken_in_again() {
+async fn refused_server_can_still_request_a_rejoin() {
     let host = host().await;
     *host.policy.refuses.lock() = Some(Refusal::new(RefusalCode::ReusedId, "no"));
     let rejoin = Rejoin {
@@ -512,7 +513,7 @@ async fn say_hello(address: &str, hello: Hello) -> wire::Frame {
 }
 
 #[tokio::test]
-async fn versions_without_a_common_one_are_refused_and_others_agree_on_the_newest_of_both() {
+async fn handshake_picks_the_newest_common_version_or_refuses() {
     let host = host().await;
     let hello = |versions| Hello {
         versions,
@@ -537,9 +538,8 @@ async fn versions_without_a_common_one_are_refused_and_others_agree_on_the_newes
     assert_eq!(Some(welcome.host), host.policy.me);
 }
 
-/// A slow request on the control lane delays no other.
 #[tokio::test]
-async fn questions_do_not_wait_for_each_other() {
+async fn slow_control_request_does_not_delay_others() {
     let (mut host, peers) = host_and_peers().await;
     let slow = tokio::spawn({
         let peers = peers.clone();
@@ -552,10 +552,9 @@ async fn questions_do_not_wait_for_each_other() {
     slow.await.unwrap().unwrap();
 }
 
-/// A request may take longer than a connection may be silent, as the other side reports that it
-/// goes on.
+/// The receiver reports progress, so the connection does not count as silent.
 #[tokio::test]
-async fn a_question_may_take_long() {
+async fn request_may_outlast_the_progress_timeout() {
     let (mut host, peers) = host_and_peers().await;
     let begun = Instant::now();
     let asking = tokio::spawn(async move { ask(&peers, &[0], PATIENCE).await });
@@ -567,7 +566,7 @@ async fn a_question_may_take_long() {
 
 /// The Raft library drops a heartbeat that takes too long, and the next one must succeed.
 #[tokio::test]
-async fn a_call_that_was_given_up_neither_breaks_its_lane_nor_answers_the_next_one() {
+async fn cancelled_call_neither_breaks_its_lane_nor_answers_the_next_call() {
     let (mut host, peers) = host_and_peers().await;
     let mut lane = peers.lane(2, Lane::Heartbeat);
     call(&mut lane, 1, PATIENCE).await.unwrap();
@@ -581,7 +580,7 @@ async fn a_call_that_was_given_up_neither_breaks_its_lane_nor_answers_the_next_o
 }
 
 #[tokio::test]
-async fn entries_do_not_wait_for_the_disk_of_earlier_ones_and_are_answered_in_order() {
+async fn appends_are_pipelined_and_answered_in_order() {
     let (mut host, peers) = host_and_peers().await;
     let mut lane = peers.lane(2, Lane::Replication);
     let mut calls = Vec::new();
@@ -602,7 +601,7 @@ async fn entries_do_not_wait_for_the_disk_of_earlier_ones_and_are_answered_in_or
     assert_eq!(answers, calls.into_iter().zip(expected).collect::<Vec<_>>());
 }
 
-/// Accepts, and never says a word: a stopped process.
+/// Returns a listener that accepts connections but never responds, like a stopped process.
 async fn mute() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -610,7 +609,7 @@ async fn mute() -> (TcpListener, String) {
 }
 
 #[tokio::test]
-async fn a_hung_server_costs_a_deadline_and_no_more() {
+async fn requests_to_a_hung_server_time_out() {
     let (_listener, address) = mute().await;
     let peers = peers(&TestPolicy::of(1), &address);
     // From here on, time is virtual.
@@ -684,9 +683,9 @@ async fn the_next_borrower_gets_no_response_to_an_abandoned_request() {
     assert_eq!(response, Ok((sent, up_to(9))));
 }
 
-/// Without reports, a held response cannot be told from a lost one.
+/// Without progress reports, a held response is indistinguishable from a lost one.
 #[tokio::test]
-async fn a_server_of_an_earlier_release_that_falls_silent_is_dialled_again() {
+async fn silent_connection_without_progress_reports_is_redialled() {
     let (mut host, peers) = host_and_peers_of_version(3).await;
     let (mut lane, begun) = (peers.lane(2, Lane::Heartbeat), Instant::now());
     let error = call(&mut lane, 0, PATIENCE).await.unwrap_err();
@@ -697,7 +696,7 @@ async fn a_server_of_an_earlier_release_that_falls_silent_is_dialled_again() {
 }
 
 #[tokio::test]
-async fn a_server_that_was_down_is_found_soon_after_it_is_back() {
+async fn restarted_server_is_reached_without_a_long_backoff() {
     let address = nowhere();
     let peers = peers(&TestPolicy::of(1), &address);
     let mut lane = peers.lane(2, Lane::Replication);
@@ -707,7 +706,8 @@ async fn a_server_that_was_down_is_found_soon_after_it_is_back() {
     let listener = TcpListener::bind(&address).await.unwrap();
     let port = host().await.port;
     tokio::spawn(port.serve(Listener::Tcp(listener), CancellationToken::new()));
-    // A paused clock stands still while a blocking task runs, so no pause can end after this advance.
+    // A paused clock does not auto-advance while a blocking task runs, so no backoff can end after
+    // this advance.
     tokio::time::pause();
     let (_running, ended) = std::sync::mpsc::channel::<()>();
     tokio::task::spawn_blocking(move || ended.recv_timeout(PATIENCE));
@@ -720,7 +720,7 @@ async fn a_server_that_was_down_is_found_soon_after_it_is_back() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_no_member_is_not_asked() {
+async fn request_to_a_non_member_fails() {
     let (_host, peers) = host_and_peers().await;
     ask(&peers, &[], PATIENCE).await.unwrap();
     peers.set_members(&BTreeSet::new());
@@ -729,7 +729,7 @@ async fn a_server_that_is_no_member_is_not_asked() {
 }
 
 #[tokio::test]
-async fn a_member_that_nobody_says_the_place_of_is_not_looked_for() {
+async fn request_to_a_member_without_an_address_fails() {
     let peers = peers_with(&TestPolicy::of(1), 2, &[]);
     let error = ask(&peers, &[], PATIENCE).await.unwrap_err();
     assert_eq!(error, PeerError::Nowhere(2));
@@ -752,9 +752,9 @@ async fn a_member_that_a_reconfig_has_moved_is_found_at_its_new_address() {
     ask(&peers, &[], PATIENCE).await.unwrap();
 }
 
-/// A copy of a machine has the id, the data and the vote of the first.
+/// A cloned machine has the id, the data and the vote of the original.
 #[tokio::test]
-async fn of_two_processes_with_one_servers_data_the_one_where_it_should_be_is_let_in() {
+async fn only_the_process_at_the_configured_address_is_admitted_among_clones() {
     let first = host().await;
     let asked = peers_with(&TestPolicy::of(1), 2, &[&first.address]);
     let host = host_with(Links::default(), Some(asked)).await;
@@ -808,7 +808,7 @@ async fn one_connection_forwards_the_writes_of_consecutive_terms() {
 }
 
 #[tokio::test]
-async fn writes_that_arrive_late_on_an_older_connection_are_not_taken() {
+async fn late_writes_on_an_older_connection_are_rejected() {
     let (mut host, peers) = host_and_peers().await;
     let mut old = peers.open_forward(2, 8, PATIENCE).await.unwrap();
     let mut new = peers.open_forward(2, 8, PATIENCE).await.unwrap();
@@ -886,7 +886,7 @@ async fn a_remembered_address_reaches_only_the_data_directory_that_was_met_there
         successor.port.open(Arc::clone(&successor.service));
         *network.machine.lock() = successor.address.parse().unwrap();
         network.has_name_server.store(false, Relaxed);
-        // The last answer is current for a moment.
+        // Let the cached result of the last lookup expire.
         tokio::time::pause();
         tokio::time::advance(PATIENCE).await;
         tokio::time::resume();
@@ -899,7 +899,7 @@ async fn a_remembered_address_reaches_only_the_data_directory_that_was_met_there
 }
 
 #[tokio::test]
-async fn the_leader_says_why_it_takes_no_more_writes() {
+async fn leader_reports_why_it_ends_a_forward_stream() {
     let (_host, peers) = host_and_peers().await;
     let mut stream = peers.open_forward(2, 8, PATIENCE).await.unwrap();
     stream.send(&[]).await.unwrap();
@@ -928,7 +928,7 @@ async fn a_new_stream_of_writes_ends_the_old_one() {
 }
 
 #[tokio::test]
-async fn an_open_stream_of_writes_ends_with_the_other_server() {
+async fn forward_stream_ends_when_the_peer_stops() {
     let (host, peers) = host_and_peers().await;
     let mut stream = peers.open_forward(2, 8, PATIENCE).await.unwrap();
     drop(host);
@@ -937,7 +937,7 @@ async fn an_open_stream_of_writes_ends_with_the_other_server() {
 }
 
 #[tokio::test]
-async fn bytes_of_something_else_end_the_connection() {
+async fn foreign_protocol_closes_the_connection() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     let host = host().await;
@@ -951,7 +951,7 @@ async fn bytes_of_something_else_end_the_connection() {
 }
 
 #[tokio::test]
-async fn a_cut_way_ends_what_is_open_and_takes_nothing_until_it_is_healed() {
+async fn partition_breaks_open_connections_and_blocks_new_ones_until_healed() {
     let links = Links::severable();
     let host = host_with(links.clone(), None).await;
     host.port.open(Arc::clone(&host.service));

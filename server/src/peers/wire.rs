@@ -25,12 +25,11 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// A candidate, or a leader if it has won.
+/// A candidate in a term, or the leader if it has won the election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ballot {
     pub term: u64,
     pub server: u64,
-    /// It has won.
     pub won: bool,
 }
 
@@ -43,7 +42,7 @@ pub struct SentEntry {
     pub payload: Bytes,
 }
 
-/// Only the length: the contents may be secret.
+/// Shows only the payload's length, because the contents may be secret.
 impl fmt::Debug for SentEntry {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (term, kind, bytes) = (self.term, self.kind, self.payload.len());
@@ -69,7 +68,7 @@ impl Append {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: it has another form.
+    /// [`WireError`]: the body is malformed.
     pub fn decode(body: BytesMut) -> Result<Self, WireError> {
         #[derive(Deserialize)]
         struct Borrowed<'a> {
@@ -114,7 +113,7 @@ pub enum Appended {
 pub struct VoteAsked {
     pub candidate: Ballot,
     pub last: Option<LogPosition>,
-    /// The leader has asked it to stand for election.
+    /// The leader has asked the candidate to start this election.
     pub transfer: bool,
 }
 
@@ -154,7 +153,7 @@ pub struct SnapshotBegin {
     pub length: u64,
 }
 
-/// A part of the file.
+/// A part of a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotChunk(pub Bytes);
 
@@ -164,55 +163,61 @@ pub struct SnapshotTaken {
     pub ballot: Ballot,
 }
 
-/// A request to another server on the control lane. The names of the variants are sent, so they
-/// must not change. New requests use [`Peers::ask_extra`](super::Peers::ask_extra).
+/// A request to another server on the control lane. The variant names are part of the wire format
+/// and must not change. New requests use [`Peers::ask_extra`](super::Peers::ask_extra).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
-    /// To the leader: note that these sessions were active, confirm that you lead, and return your
+    /// Asks the leader to record activity of these sessions, confirm its leadership, and return its
     /// commit index.
     #[serde(rename = "Round")]
     ReadIndex { touched: Vec<i64> },
-    /// Return the digests of your state at the last checkpoints and now.
+    /// Requests the digests of the receiver's state, at the last checkpoints and now.
     Digests,
-    /// A majority has this digest at `zxid`. Stop serving if yours differs.
+    /// Reports that a majority has this digest at `zxid`. The receiver stops serving if its own
+    /// differs.
     #[serde(rename = "Contradict")]
     MajorityDigest { zxid: i64, digest: u64 },
-    /// To the leader: change the members.
+    /// Asks the leader to change the membership.
     Reconfig(Reconfig),
-    /// To the leader: have this server lead, or any other than you. Servers of the first release do not know it.
+    /// Asks the leader to transfer leadership to `to`, or to any peer. The first release does not
+    /// support this request.
     HandOver { to: Option<u64> },
-    /// To the leader: how are the members? Servers of earlier releases do not know it.
+    /// Asks the leader for the state of each member. Earlier releases do not support this request.
     Members,
-    /// Can you apply the commands of the key-value store? Servers that cannot do not know this.
+    /// Asks whether the receiver can apply key-value commands. Servers that cannot do not recognize
+    /// this request.
     KnowsKv,
-    /// Who can apply extended writes, and is to? Servers that cannot do not know this.
+    /// Asks which servers can apply extended writes and have them enabled. Servers that cannot
+    /// apply them do not recognize this request.
     KnowExtendedWrites,
-    /// How are you, what do you know of these sessions, and who watches this znode? Earlier releases do not know this.
+    /// Requests the receiver's status, its details of `sessions`, and the watchers of `path`.
+    /// Earlier releases do not support this request.
     Report {
         sessions: Vec<i64>,
         path: Option<String>,
     },
 }
 
-/// What only one server knows.
+/// A server's report of information that only it has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerReport {
     pub version: String,
     pub role: String,
     pub term: u64,
-    /// The zxid of the last entry that it has applied.
+    /// The zxid of the last applied entry.
     pub applied: i64,
-    /// What 99 of a hundred writes of its clients have taken at most, in the last minutes.
+    /// The 99th percentile of client write latency over the last few minutes.
     pub write_us: Option<u64>,
-    /// The same of the syncs of its log.
+    /// The 99th percentile of log sync latency over the last few minutes.
     pub sync_us: Option<u64>,
     pub disk_free: Option<u64>,
     pub connections: u64,
-    /// Of the sessions that were asked for, those that are connected to it.
+    /// The requested sessions that are connected to this server.
     pub clients: Vec<ClientReport>,
-    /// From the leader: how long each of them lives without another word.
+    /// From the leader only: the time until each requested session expires if it stays idle.
     pub left_ms: Vec<(i64, u64)>,
-    /// Some sessions that watch the znode, each with the type by which it would remove its watch.
+    /// Some of the sessions that watch the znode, each with the watcher type that removes its
+    /// watch.
     pub watchers: Vec<(i64, i32)>,
 }
 
@@ -221,25 +226,25 @@ pub struct ServerReport {
 pub struct ClientReport {
     pub session: i64,
     pub address: String,
-    /// Who it has proved to be, without the proofs.
+    /// The client's authenticated identities, without password digests.
     pub identities: String,
-    /// Milliseconds since 1970.
+    /// When the connection was established, in milliseconds since 1970.
     pub connected_ms: i64,
-    /// Since its last answer, if it has had one.
+    /// The time since the last response to the client, if there was one.
     pub silent_ms: Option<u64>,
     pub requests: u64,
     pub watches: u64,
 }
 
-/// How a member is, as its leader sees it.
+/// The state of a member, as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberState {
     pub server: u64,
     pub is_observer: bool,
     pub votes: bool,
-    /// It has answered a moment ago.
+    /// Whether the member is in contact with the leader.
     pub is_heard: bool,
-    /// The last one that it is known to have on its disk; 0 if it was never heard.
+    /// The last zxid known to be on the member's disk; 0 if the member has never responded.
     pub zxid: i64,
 }
 
@@ -258,14 +263,14 @@ pub struct Reconfig {
     pub patience_ms: u32,
 }
 
-/// The response to a [`PeerRequest`] or a [`Rejoin`]. The names of the variants are sent, so they
-/// must not change.
+/// The response to a [`PeerRequest`] or a [`Rejoin`]. The variant names are part of the wire format
+/// and must not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerResponse {
     /// A majority has confirmed the leader. `index` covers everything that was committed by then.
     Confirmed {
         index: u64,
-        /// Active sessions that were too late: their expiry is proposed or applied.
+        /// Sessions whose activity was reported too late: their expiry is proposed or applied.
         #[serde(rename = "unheard", default, skip_serializing_if = "Vec::is_empty")]
         expiring: Vec<i64>,
     },
@@ -285,24 +290,25 @@ pub enum PeerResponse {
     Members {
         members: Vec<MemberState>,
     },
-    /// Of the sender, and of those that it has heard of.
+    /// Support for extended writes, for the responding server and for the peers that it knows.
     KnowExtendedWrites {
         servers: Vec<(u64, bool)>,
     },
     Report(Box<ServerReport>),
-    /// Done.
     Done,
-    /// Ask the leader.
+    /// The receiver is not the leader.
     NotLeader,
     Refused {
         reason: String,
     },
-    /// The ensemble knows the sender with newer data than it wants to rejoin with: there was an
-    /// earlier request, or its clock is behind. It has to ask again with a higher incarnation.
+    /// The ensemble has recorded a newer incarnation than the one in the rejoin request: there was
+    /// an earlier request, or the sender's clock is behind. The sender must retry with a higher
+    /// incarnation.
     KnownNewer {
         incarnation: u64,
     },
-    /// To a server that has lost its data and told its run: the leader does not find it at its address.
+    /// The rejoin request names a run, and the leader does not find that process at the server's
+    /// address.
     Elsewhere {
         reason: String,
     },
@@ -316,12 +322,12 @@ pub struct Forward<'a>(pub &'a [Bytes]);
 ///
 /// # Errors
 ///
-/// [`WireError`]: it has another form.
+/// [`WireError`]: the body is malformed.
 pub fn decode_forward(mut body: BytesMut) -> Result<Vec<BytesMut>, WireError> {
     // A newtype around a sequence is encoded as the sequence.
     let borrowed: Vec<&[u8]> = decode(&body)?;
     let start = body.as_ptr() as usize;
-    // As offsets, because the frame cannot be split while it is borrowed.
+    // Use offsets, because the frame cannot be split while it is borrowed.
     let ranges: Vec<(usize, usize)> = borrowed
         .iter()
         .map(|command| (command.as_ptr() as usize - start, command.len()))

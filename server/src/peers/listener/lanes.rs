@@ -1,8 +1,9 @@
-//! Serves the requests of servers that were let in.
+//! Serves the requests of admitted peers.
 //!
-//! Those of a lane are served in order, except on the control lane, where a slow request must not delay a vote. Only
-//! one stream of forwarded writes is served for each server: a new one first ends the old one. The size of frames and
-//! the responses under way are bounded; at a bound a peer is not read from.
+//! The requests of a lane are served in order, except on the control lane, where a slow request
+//! must not delay a vote. Each peer has only one stream of forwarded writes: a new one first ends
+//! the old one. Frame sizes and the responses in flight are bounded; at a bound, the server stops
+//! reading from the peer.
 
 use std::future::Future;
 use std::io;
@@ -28,16 +29,18 @@ use crate::peers::wire::{
 use crate::peers::{ExtraRequest, Forwarded, Incoming, Service, ServiceError};
 use crate::system::tasks::on_this_host;
 
-/// Requests served at once on a control lane; the other side sends no more than that.
+/// The maximum number of concurrent requests on a control lane. The dialler sends no more.
 const ANSWERS_MAX: usize = 256;
-/// Requests with entries that are being written to the disk, and their bytes. No more are read then.
+/// The maximum number and total size of append requests that wait for the disk. Reading pauses at
+/// either limit.
 const APPENDS_MAX: usize = 64;
 const APPENDS_BYTES_MAX: usize = 16 << 20;
-/// The acknowledgements of a receiver's progress reports queue behind the snapshot. The limit also frees the receiver for
-/// another snapshot if the sender's machine has failed.
+/// How long a snapshot receiver's progress reports may stay unacknowledged by TCP. Their
+/// acknowledgements queue behind the snapshot. The limit also frees the receiver for another
+/// snapshot if the sender's machine has failed.
 const SNAPSHOT_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
-/// A snapshot is given up after this many report intervals without a byte, 30 s. A sender that is alive gives up sooner, but a
-/// frozen one, or a proxy, keeps the connection open.
+/// A snapshot is abandoned after this many report intervals (30 s) without a byte. A live sender
+/// gives up sooner, but a frozen one, or a proxy, keeps the connection open.
 const SNAPSHOT_SILENT_INTERVALS_MAX: u32 = 60;
 /// How long a connection that has ended is still read.
 const LINGER_MAX: Duration = Duration::from_secs(1);
@@ -144,7 +147,7 @@ async fn take_forwards<S: Service>(
     Ok(Some(reason.to_owned()))
 }
 
-/// Reads what is still arriving: closing earlier could destroy the last response on its way.
+/// Drains incoming frames: closing earlier could discard the last response in transit.
 async fn linger(reader: &mut Reader) {
     let read = async { while let Ok(Some(_)) = reader.next().await {} };
     timeout(LINGER_MAX, read).await.ok();
@@ -163,8 +166,8 @@ fn reply<T: Serialize>(
     }
 }
 
-/// Serves entries and heartbeats, up to `APPENDS_MAX` at once: more entries are taken while the disk
-/// syncs those before them. All are answered in order.
+/// Serves entries and heartbeats, up to `APPENDS_MAX` concurrently, so that more entries are
+/// accepted while the disk syncs earlier ones. Responses are sent in order.
 async fn serve_appends<S: Service>(
     service: &Arc<S>,
     from: u64,
@@ -176,8 +179,8 @@ async fn serve_appends<S: Service>(
         let bytes_max = APPENDS_BYTES_MAX.min(service.appended_bytes_max());
         let has_room = answers.len() < APPENDS_MAX && unanswered_bytes < bytes_max;
         tokio::select! {
-            // Answers first: so each request is begun before the next one is read, and the service
-            // meets them in order.
+            // Poll responses first, so that each request starts before the next one is read, and
+            // the service sees them in order.
             biased;
             Some((call, bytes, answer)) = answers.next(), if !answers.is_empty() => {
                 unanswered_bytes -= bytes;
@@ -193,7 +196,7 @@ async fn serve_appends<S: Service>(
                 let (call, bytes) = (frame.call, frame.body.len());
                 let append = Append::decode(frame.body)?;
                 unanswered_bytes += bytes;
-                // Without a budget of the runtime, which could put a later request first.
+                // Opt out of tokio's cooperative budget, which could reorder the requests.
                 answers.push_back(unconstrained(async move {
                     (call, bytes, service.append(from, append).await)
                 }));
@@ -202,7 +205,7 @@ async fn serve_appends<S: Service>(
     }
 }
 
-/// Receives one snapshot after another. The sender is told from time to time that the work goes on.
+/// Receives snapshots sequentially, and periodically reports progress to the sender.
 async fn serve_snapshots<S: Service>(
     service: &Arc<S>,
     mut reader: Reader,
@@ -245,7 +248,8 @@ async fn take_snapshot<I: Incoming>(
     writer.io().give_up_after(SNAPSHOT_UNACKNOWLEDGED_MAX)?;
     let mut missing = begin.length;
     let (mut report_at, mut reported) = (Instant::now() + REPORT_INTERVAL, (missing, 0));
-    // A count, so that a pause of this server is not taken for the sender's silence.
+    // Counts intervals, not time, so that a pause of this server is not mistaken for the sender's
+    // silence.
     let mut silent_intervals = 0;
     loop {
         // The sender cannot see how its kernel's buffer drains into a slow link.
@@ -301,7 +305,7 @@ async fn take_snapshot<I: Incoming>(
     }
 }
 
-/// Awaits `work`, and reports from time to time that it goes on.
+/// Awaits `work`, and periodically sends `Busy` frames in the meantime.
 pub(super) async fn while_busy<T>(
     writer: &mut Writer,
     call: u64,
@@ -325,7 +329,7 @@ async fn serve_control<S: Service>(
     from: PeerIdentity,
     mut inbound: Inbound<'_>,
 ) -> Result<(), Ended> {
-    // Dropped with the connection, as then nobody waits for the responses.
+    // Dropped with the connection, because the peer can then no longer receive the responses.
     let mut answers: JoinSet<Result<Vec<u8>, WireError>> = JoinSet::new();
     let mut busy = interval(REPORT_INTERVAL);
     busy.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -374,7 +378,7 @@ async fn answer_control<S: Service>(
             raw_reply(Kind::Transferred, call, service.transfer(transfer).await)
         }
         Kind::Request => {
-            // A request from a later version must not cost the connection.
+            // An unknown request from a later release must not close the connection.
             let answer = match frame.decode() {
                 Ok(request) => Ok(service.answer(from.server, request).await),
                 Err(error) => match ExtraRequest::from_frame(frame) {
