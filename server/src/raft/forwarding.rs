@@ -33,7 +33,7 @@ const FORWARD_PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The pause doubles up to this while the same leader accepts nothing.
 const FORWARD_PAUSE_MAX: Duration = Duration::from_millis(160);
 
-/// Keeps commands out of the log whose format version a member cannot apply.
+/// Keeps a command out of the log if a member cannot apply its format version.
 pub(crate) trait VersionGate: Send + Sync {
     /// Returns false for a command that needs no [`VersionGate::screen`].
     fn is_in_doubt(&self, command: &[u8]) -> bool;
@@ -89,7 +89,7 @@ impl Rejections {
     }
 }
 
-/// Tells of rejected writes. Accepted ones need no word: their proposer sees them applied.
+/// Reports rejected writes. Accepted writes need no report: their proposer sees them applied.
 pub struct RejectionResponder<T> {
     on_rejection: Arc<dyn OnRejection>,
     is_rejection: fn(&T) -> bool,
@@ -105,11 +105,11 @@ impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<TypeConfig,
     }
 }
 
-/// Gives a command to the Raft library. The leader of `term` appends it, or nobody does.
+/// Submits a command to the Raft library. Only the leader of `term` may append it.
 ///
 /// # Errors
 ///
-/// The Raft library has ended.
+/// The Raft library has stopped.
 pub(crate) async fn write(
     raft: &Raft,
     term: u64,
@@ -127,14 +127,15 @@ pub(crate) async fn write(
     request.await.map_err(|_| super::Stopped)
 }
 
-/// Gives a new leader time to hear its majority. A write that it rejected would cost a new stream and a marker.
+/// Waits for a new leader to hear from its majority. A rejected write would cost a new stream and a
+/// marker.
 pub(crate) async fn until_writable(raft: &Raft, election_pause: &ElectionPause) {
     // That majority may need the slowest voter, which first syncs the new leader's term.
     let delays = election_pause.slowest_election_time(&raft.view());
     raft.until_writable(FORWARD_PAUSE_MAX + delays).await;
 }
 
-/// A leader to which the stream of writes has ended, until there is another stream.
+/// The leader to which the forwarding stream has ended, until a new stream opens.
 pub(crate) type LostLeader = Option<Leadership>;
 
 /// The task that forwards writes.
@@ -146,7 +147,7 @@ pub(crate) struct Forwarder {
     pub(crate) election_pause: Arc<ElectionPause>,
     pub(crate) broken_streams: Arc<BrokenStreams>,
     pub(crate) gate: Arc<dyn VersionGate>,
-    /// Is told when the stream to the leader ends, and when there is another.
+    /// Updated when the stream to the leader ends, and when a new one opens.
     pub(crate) lost: watch::Sender<LostLeader>,
 }
 
@@ -246,7 +247,7 @@ impl Forwarder {
                 if let (Leadership::Other { .. }, Some(write)) = (now, self.proposals.front()) {
                     self.broken_streams.note(now, Some(write));
                 }
-                // It worked for a while, so this is a new problem.
+                // The route worked for a while, so reset the backoff.
                 if begun.elapsed() > FORWARD_PAUSE_MAX {
                     pause = FORWARD_PAUSE_MIN;
                 }
@@ -259,8 +260,8 @@ impl Forwarder {
                         return;
                     }
                 }
-                // The same leader is not tried again at once: if it is cut off, it rejects writes
-                // for long.
+                // Back off before retrying the same leader: if it is partitioned, it rejects writes
+                // for a long time.
                 _ => {
                     if let Ok(None) = tokio::time::timeout(pause, changed).await {
                         return;
@@ -271,7 +272,8 @@ impl Forwarder {
         }
     }
 
-    /// Returns what slow disks and links add to a commit. It waits for the leader's disk as well as for this server's.
+    /// Returns the delay that slow disks and links add to a commit, which waits for both the
+    /// leader's disk and this server's.
     fn commit_delays(&self, now: Leadership) -> Duration {
         let own = self.election_pause.election_time();
         let Leadership::Other { leader, .. } = now else {
@@ -320,7 +322,7 @@ impl Forwarder {
         }
     }
 
-    /// One epoch: sends on this route until it ends.
+    /// Runs one forwarding epoch: sends on `route` until it ends.
     async fn send_epoch(
         &self,
         now: Leadership,
@@ -350,7 +352,8 @@ impl Forwarder {
         loop {
             match self.proposals.next() {
                 Next::Send(mut batch) => {
-                    // A follower screens too: a leader that was rolled back would refuse the same command for ever.
+                    // A follower screens too: a leader that was rolled back would refuse the same
+                    // command forever.
                     for command in &mut batch {
                         *command = screened(&*self.gate, std::mem::take(command)).await;
                     }
