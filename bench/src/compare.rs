@@ -1,10 +1,11 @@
-//! Quorate against others on this machine, by one command: single servers with Apache ZooKeeper and the
-//! floor, or three each with Apache ZooKeeper and etcd.
+//! Compares Quorate with other systems on this machine: standalone servers against Apache ZooKeeper
+//! and the floor (a minimal durable server), or three-server ensembles against Apache ZooKeeper and
+//! etcd.
 //!
-//! All run at the same time on the same disk, but only one system is driven at a time, and only once the
-//! others have become quiet. Their turns alternate, cell by cell, and the order is turned round in every
-//! other round. Every start is with fresh servers and empty folders, and drives each with every operation
-//! before anything is measured, because a JVM is slow until it has compiled what it runs.
+//! All systems run concurrently on the same disk, but only one is under load at a time, and only
+//! once the others are idle. The systems alternate cell by cell, and their order is reversed after
+//! each round. Every start uses fresh servers with empty directories and warms them up with every
+//! operation, because a JVM is slow until its JIT compiler has run.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -24,20 +25,21 @@ use crate::tree::fill;
 use crate::workload::Op;
 use crate::{crowd, etcd, free_lock, lock, parse_seconds, report_progress};
 
-/// A server is quiet when it used no more than one tick of processor time (10 ms) in this span.
+/// A server counts as idle if it uses at most one CPU tick (10 ms) in this interval.
 const QUIET_SPAN: Duration = Duration::from_millis(100);
 const QUIET_TICK: Duration = Duration::from_millis(10);
 const QUIET_PATIENCE: Duration = Duration::from_secs(5);
-/// The warm-up of ZooKeeper, for each of its servers. On two cores, its rates triple after the first ten seconds of load.
+/// ZooKeeper's warm-up time per server. On two cores, its throughput triples after the first ten
+/// seconds of load.
 pub(crate) const JVM_WARMUP: Duration = Duration::from_secs(50);
 const JVM_WARMUP_SHORT: Duration = Duration::from_secs(4);
 /// A JVM compiles again when it meets a new operation, so the warm-up repeats all of them.
 const JVM_WARMUP_PASSES: usize = 5;
-/// A server may use the time for a snapshot.
+/// Gives the server time to write a snapshot.
 const PAUSE_BEFORE_RESTART: Duration = Duration::from_secs(3);
-/// With more requests under way etcd refuses some, or lets them time out.
+/// With more requests in flight, etcd rejects some or lets them time out.
 const ETCD_UNDER_WAY_MAX: usize = 5_000;
-/// Of one run, after outages.
+/// How often one run may be repeated after outages.
 const REPETITIONS_MAX: usize = 3;
 
 /// What both comparisons are told.
@@ -70,8 +72,8 @@ pub(crate) struct CompareArgs {
     programs: Programs,
 }
 
-/// Compares so many servers of each system that is installed: one, or three that form an ensemble.
-/// Returns the report, in Markdown, and says on the way where it is.
+/// Compares the installed systems, each with `servers` servers: one standalone, or an ensemble of
+/// three. Prints progress and returns the report in Markdown.
 pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String> {
     let programs = &args.programs;
     let (starts, rounds, seconds) = match (servers, args.short) {
@@ -150,7 +152,8 @@ pub(crate) async fn compare(args: &CompareArgs, servers: usize) -> Result<String
     Ok(report)
 }
 
-/// Runs the cells in turn for `per_server` times the number of servers, whose compilers share the cores.
+/// Warms up the JVMs by cycling through the cells. The total time is `per_server` times the number
+/// of servers, because their JIT compilers share the cores.
 pub(crate) async fn warm_up_jvms<'a>(
     servers: &mut Servers,
     cells: impl Iterator<Item = &'a Cell> + Clone,
@@ -164,7 +167,7 @@ pub(crate) async fn warm_up_jvms<'a>(
     Ok(())
 }
 
-/// The installed systems among those that `--systems` names, or among all. Fails if there are none.
+/// Returns the installed systems, limited to `--systems` if given. Fails if there are none.
 fn systems(args: &CompareArgs, servers: usize) -> Result<Vec<System>> {
     use System::{Before, Etcd, Floor, Quorate, Zookeeper};
     let programs = &args.programs;
@@ -193,7 +196,7 @@ fn systems(args: &CompareArgs, servers: usize) -> Result<Vec<System>> {
     Ok(systems)
 }
 
-/// The machine, and what is compared on it.
+/// Returns the report's heading, which describes the machine and the compared systems.
 pub(crate) fn heading(programs: &Programs, systems: &[System], servers: usize) -> Result<String> {
     let names: Vec<String> = systems.iter().map(System::to_string).collect();
     let (machine, names) = (machine::describe(&programs.dir)?, names.join(", "));
@@ -218,7 +221,7 @@ pub(crate) async fn run_matrix(
 ) -> Result<()> {
     for (cell, samples) in cells {
         for turn in 0..all.len() {
-            // It has neither watches nor children.
+            // The floor supports neither watches nor children.
             if all[turn].system == System::Floor && matches!(cell.run.op, Op::Lock | Op::Tell) {
                 continue;
             }
@@ -234,7 +237,8 @@ pub(crate) async fn run_matrix(
     Ok(())
 }
 
-/// Collections of garbage, snapshots and the like of one system must not slow down the next.
+/// Waits until all servers are idle, so that one system's garbage collection or snapshots do not
+/// slow down the next measurement.
 pub(crate) async fn wait_until_quiet(all: &[Servers]) -> Result<()> {
     let used = || -> Result<Vec<Duration>> {
         let pids = all.iter().flat_map(Servers::pids);
@@ -255,8 +259,8 @@ pub(crate) async fn wait_until_quiet(all: &[Servers]) -> Result<()> {
     Ok(())
 }
 
-/// Measures a cell, and once more if the servers could not be reached meanwhile; the report says how
-/// often that was.
+/// Measures a cell, and repeats the run if the servers were unavailable during it. The report
+/// counts these repetitions.
 pub(crate) async fn measure_in_the_end(
     servers: &mut Servers,
     cell: &Cell,
@@ -308,7 +312,8 @@ async fn measure(servers: &Servers, cell: &Cell, span: Duration) -> Result<Outco
     }
 }
 
-/// What is compared. A single client's writes take longer at a server that does not lead.
+/// Returns the workloads to compare. Single-client writes are measured at the leader and at a
+/// follower, where they take longer.
 pub(crate) fn cells(servers: usize) -> Vec<Cell> {
     let (create, set, get) = ("create, 1 KiB", "set, 1 KiB", "get, 1 KiB");
     let alone = match servers {
@@ -340,7 +345,8 @@ pub(crate) fn cells(servers: usize) -> Vec<Cell> {
     cells.collect()
 }
 
-/// Writes at increasing concurrency. The clients divide evenly among three servers.
+/// Returns write workloads of increasing concurrency. The clients divide evenly among three
+/// servers.
 fn curve() -> [Cell; 6] {
     let loads = [(3, 1), (9, 1), (30, 1), (30, 3), (30, 10), (30, 30)];
     loads.map(|(clients, outstanding)| Cell {
@@ -350,7 +356,7 @@ fn curve() -> [Cell; 6] {
     })
 }
 
-/// What a tree costs, and how long a server needs to serve it again.
+/// Measures a tree's memory usage and the time until a restarted server serves it again.
 async fn compare_memory(args: &CompareArgs, systems: &[System], znodes: u32) -> Result<String> {
     let programs = &args.programs;
     let mib = |memory: Memory| format!("{} ({})", memory.rss_kib >> 10, memory.rss_peak_kib >> 10);
@@ -403,8 +409,10 @@ async fn compare_memory(args: &CompareArgs, systems: &[System], znodes: u32) -> 
     Ok(markdown(&heading, &rows))
 }
 
-/// A JVM keeps what it once took, so what it was given up to is no measure of what it needs: this is
-/// the least that an operator could get it to use. Needs `jcmd`, which a JDK has.
+/// Forces a garbage collection and returns the JVM's memory usage. Requires the JDK's `jcmd`.
+///
+/// A JVM keeps memory that it once allocated, so its usage overstates what it needs. The result is
+/// the lowest usage that an operator could achieve.
 fn collect_garbage(java: &Path, pid: u32) -> Result<Option<Memory>> {
     let jcmd = java.with_file_name("jcmd");
     let has_collected = !said(&jcmd, &[&pid.to_string(), "GC.run"]).is_empty();

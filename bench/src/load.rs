@@ -1,7 +1,7 @@
-//! The measuring: what all loads have in common, whatever protocol and operation they are made of.
+//! Measurement code shared by all workloads, whatever their protocol and operation.
 //!
-//! Clients begin operations for as long as the [`Tally`] lets them, and record how long each took. First
-//! comes a warm-up, then what is measured, then a drain, in which nothing new is begun.
+//! Clients start operations while the [`Tally`] permits it, and record each latency. A run has
+//! three phases: warm-up, measurement, and a drain in which no new operation starts.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::machine::{self, own_cpu};
 use crate::run::RunConfig;
 use crate::session::SILENCE_MAX;
 
-/// Latencies above are recorded as this.
+/// Higher latencies are clamped to this value.
 const LATENCY_MAX_NS: u64 = 120_000_000_000;
 
 pub(crate) type Shared<T> = Arc<Mutex<T>>;
@@ -28,42 +28,43 @@ pub(crate) fn shared<T>(value: T) -> Shared<T> {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stop {
-    /// So long after the warm-up.
+    /// Stop this long after the warm-up.
     After(Duration),
-    /// When this many operations have been begun after the warm-up; all of them count.
+    /// Stop once this many operations have started after the warm-up. All of them are counted.
     Count(u64),
 }
 
 /// What to measure, on which servers, and for how long.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Job<'a> {
-    /// The clients are spread evenly over them.
+    /// The clients are spread evenly over these servers.
     pub(crate) servers: &'a [SocketAddr],
     pub(crate) config: RunConfig,
     pub(crate) warmup: Duration,
     pub(crate) stop: Stop,
-    /// The servers' processes, to account for their processor time; none if they are not known.
+    /// The servers' process IDs, for CPU accounting. Empty if unknown.
     pub(crate) pids: &'a [u32],
 }
 
-/// What was measured.
+/// The results of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    /// Nanoseconds.
+    /// In nanoseconds.
     latency: Histogram<u32>,
     pub(crate) ops: u64,
     pub(crate) elapsed: Duration,
-    /// Completed operations in all, those before and after measuring included.
+    /// All completed operations, including those of the warm-up and the drain.
     pub(crate) replies: u64,
-    /// The processor time that all of these took, of this generator and of the servers.
+    /// The load generator's CPU time for all `replies`. `server_cpu` covers the same period.
     own_cpu: Duration,
     server_cpu: Option<Duration>,
-    /// The fewest requests that a client has made, divided by the most.
+    /// The request count of the least active client, divided by that of the most active.
     pub(crate) fairness: f64,
 }
 
 impl Outcome {
-    /// Not a number if the span was too short for one operation to be begun and ended in it.
+    /// Returns the latency at `quantile`, or NaN if no operation both started and ended within the
+    /// measured interval.
     pub(crate) fn latency_us(&self, quantile: f64) -> f64 {
         if self.latency.is_empty() {
             return f64::NAN;
@@ -71,7 +72,7 @@ impl Outcome {
         self.latency.value_at_quantile(quantile) as f64 / 1e3
     }
 
-    /// For all operations together, one after the other.
+    /// Returns the sum of the latencies of all measured operations.
     pub(crate) fn seconds_waited(&self) -> f64 {
         self.latency.mean() / 1e9 * self.ops as f64
     }
@@ -84,7 +85,7 @@ impl Outcome {
         self.own_cpu.as_secs_f64() * 1e6 / self.replies.max(1) as f64
     }
 
-    /// Of all servers together.
+    /// Returns the CPU time per operation, summed over all servers.
     pub(crate) fn server_us_per_op(&self) -> Option<f64> {
         Some(self.server_cpu?.as_secs_f64() * 1e6 / self.replies.max(1) as f64)
     }
@@ -95,7 +96,7 @@ pub(crate) struct Tally {
     /// The end of the warm-up.
     from: Instant,
     stop: Stop,
-    /// Since then.
+    /// Operations started since the warm-up ended.
     begun: u64,
     pub(crate) outcome: Outcome,
 }
@@ -124,7 +125,7 @@ impl Tally {
         }
     }
 
-    /// Whether to begin another operation.
+    /// Returns true if the client should start another operation.
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
         self.begun += u64::from(now >= self.from);
         match self.stop {
@@ -133,7 +134,7 @@ impl Tally {
         }
     }
 
-    /// Counts an operation that was begun at `begun` and has ended `now`.
+    /// Records an operation that started at `begun` and ended at `now`.
     pub(crate) fn record(&mut self, begun: Instant, now: Instant) {
         self.outcome.replies += 1;
         let (counts, elapsed) = match self.stop {
@@ -144,7 +145,7 @@ impl Tally {
             self.outcome.ops += 1;
             self.outcome.elapsed = elapsed;
         }
-        // What was begun earlier says how the warm-up was.
+        // The latency of an operation that started earlier reflects the warm-up.
         if counts && begun >= self.from {
             let latency_ns = u64::try_from((now - begun).as_nanos()).unwrap_or(u64::MAX);
             self.outcome.latency.saturating_record(latency_ns.max(1));
@@ -152,8 +153,8 @@ impl Tally {
     }
 }
 
-/// Lets `run` have each client begin operations for as long as the tally says so. Returns what was
-/// measured once all have ended, and what is left of the clients; the first error ends all.
+/// Spawns `run` for each client and waits for all of them. Returns the measurements and each
+/// client's result. The first error aborts all clients.
 pub(crate) async fn measure<C, T, F>(
     clients: impl IntoIterator<Item = C>,
     job: &Job<'_>,
@@ -196,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_ends_within_the_measured_span_counts() {
+    fn only_operations_that_end_in_the_measured_interval_count() {
         let stop = Stop::After(Duration::from_secs(2));
         let mut tally = Tally::new(Duration::from_secs(1), stop);
         let start = tally.from - Duration::from_secs(1);
@@ -209,7 +210,7 @@ mod tests {
         let outcome = tally.outcome;
         assert_eq!((outcome.ops, outcome.replies), (2, 4));
         assert!((outcome.ops_per_second() - 1.0).abs() < 1e-6);
-        // What was begun at 900 ms is no latency of the span.
+        // The operation that started at 900 ms, during the warm-up, adds no latency sample.
         assert_eq!(outcome.latency.len(), 1);
     }
 }

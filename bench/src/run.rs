@@ -1,8 +1,8 @@
 //! A measured run over ZooKeeper's protocol: a closed loop over many connections.
 //!
-//! Every connection keeps a fixed number of operations outstanding; each reply is followed by a new
-//! request, and one write carries what one read has made room for. Replies must come in the order of the
-//! requests, with the right xid and of a length that is possible; anything else ends the run.
+//! Every connection keeps a fixed number of operations in flight. Each reply is followed by a new
+//! request, and the requests that follow one read are sent in one write. Replies must arrive in
+//! request order, with the correct xid and a plausible length; anything else fails the run.
 //!
 //! Latency runs from just before a request is handed to the kernel until its reply has been read.
 
@@ -25,7 +25,7 @@ use crate::tree::Tree;
 use crate::workload::{DATA_BYTES, Op, Shape, Workload};
 use crate::{parse_seconds, print};
 
-/// One read takes what ten outstanding gets of 1 KiB answer, with room.
+/// Large enough to read the replies to ten 1 KiB gets in one call, with a margin.
 const INPUT_BYTES: usize = 64 << 10;
 
 /// What to measure, and on which tree.
@@ -81,7 +81,7 @@ pub(crate) struct RunArgs {
     pid: Vec<u32>,
 }
 
-/// Makes a tree, measures, and prints a line.
+/// Creates a tree, runs the measurement and prints the result on one line.
 pub(crate) async fn run(args: &RunArgs) -> Result<()> {
     args.tls.apply()?;
     let job = Job {
@@ -97,11 +97,11 @@ pub(crate) async fn run(args: &RunArgs) -> Result<()> {
     print(&args.config.line(&measure_afresh(&job).await?))
 }
 
-/// Measures on a tree that is made for it.
+/// Measures on a newly created tree, and removes the tree afterwards.
 pub(crate) async fn measure_afresh(job: &Job<'_>) -> Result<Outcome> {
     let tree = Tree::make(job.servers, job.config.shape).await?;
     let measured = measure(&tree, job).await;
-    // Also after a failure, as far as the server still answers.
+    // Clean up after a failure too, if the server still responds.
     let removed = tree.remove().await;
     let outcome = measured?;
     removed?;
@@ -129,14 +129,14 @@ pub(crate) async fn measure(tree: &Tree, job: &Job<'_>) -> Result<Outcome> {
 /// A request that has no reply yet.
 struct Pending {
     xid: i32,
-    /// Which of its operation's requests it is.
+    /// The request's template index, for checking the reply.
     request: usize,
     /// Whether its reply completes the operation.
     is_last: bool,
     sent: Instant,
 }
 
-/// One connection's part.
+/// Keeps `outstanding` operations in flight on one connection until the run ends.
 async fn keep_asking(
     mut session: Session,
     outstanding: usize,
@@ -171,7 +171,7 @@ async fn keep_asking(
             return Ok(session);
         }
         input.reserve(INPUT_BYTES / 2);
-        // Both at once: a server may stop reading until its replies are taken.
+        // Read and write concurrently: a server may stop reading until its replies are consumed.
         tokio::select! {
             biased;
             written = writer.write_buf(&mut output), if !output.is_empty() => {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_counted_run_measures_exactly_as_many_operations_over_the_wire() {
+    async fn a_counted_run_measures_exactly_the_requested_operations() {
         let (_dir, server) = start_floor().await;
         for op in Op::value_variants().iter().copied() {
             let outcome = run(server, op, 100).await.unwrap();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_returns_other_data_than_was_set_fails_the_run() {
+    async fn a_reply_with_the_wrong_data_length_fails_the_run() {
         let (_dir, server) = start_floor().await;
         let error = run(server, Op::Get, 101).await.unwrap_err();
         assert!(error.is::<WrongAnswer>(), "{error}");

@@ -1,8 +1,8 @@
-//! Servers in processes of their own: how they are configured, started, asked who leads, and ended.
+//! Configures, starts and stops server processes, and finds their leader.
 //!
-//! One, or three that form an ensemble; all on loopback, each with a folder of its own on the disk that
-//! is measured. What matters to speed is at its default, so that every server has a write on disk before
-//! it counts.
+//! A system is one standalone server or an ensemble of three. All servers listen on loopback, and
+//! each has its own directory on the measured disk. Performance-related settings keep their
+//! defaults, so every server persists a write before acknowledging it.
 
 use std::env;
 use std::fmt::{self, Display, Write as _};
@@ -29,18 +29,18 @@ use crate::workload::unwatched;
 const START_PATIENCE: Duration = Duration::from_secs(180);
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 const QUESTION_PATIENCE: Duration = Duration::from_secs(10);
-/// Between two attempts, and so the precision of how long a start takes.
+/// The interval between readiness probes, and therefore the resolution of measured startup times.
 const RETRY: Duration = Duration::from_millis(10);
-/// Some servers accept connections before they serve, and then never answer on them. So a new
-/// attempt does not wait for the last one, and no attempt lasts for ever.
+/// The timeout of one readiness probe. Some servers accept connections before they are ready and
+/// never respond on them, so probes overlap instead of waiting for each other.
 const ATTEMPT: Duration = Duration::from_secs(10);
 const ATTEMPTS_AT_ONCE: usize = 100;
-/// The end of a server's output that is shown when it failed.
+/// How much of the end of a failed server's output is shown.
 const OUTPUT_SHOWN_BYTES: usize = 2_000;
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 const SETPRIV: &str = "/usr/bin/setpriv";
-/// etcd keeps every version of every key until it is told otherwise, and refuses writes when they
-/// fill its default of 2 GiB. This is the most its manual suggests.
+/// etcd keeps every version of every key until it is compacted, and rejects writes at its default
+/// quota of 2 GiB. This value is the largest that its manual suggests.
 const ETCD_QUOTA_BYTES: u64 = 8 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -138,7 +138,7 @@ impl Programs {
         }
     }
 
-    /// Whether the program is there.
+    /// Returns true if `system` is installed.
     pub(crate) fn has(&self, system: System) -> bool {
         // In a Java class path, `lib/*` means all jars in that directory.
         let exists = |part: PathBuf| match part.ends_with("*") {
@@ -187,7 +187,8 @@ impl Programs {
         Ok(())
     }
 
-    /// Becomes the server `index` (from 0) in its folder, once the shell has done `first`.
+    /// Builds the command that runs server `index` (zero-based) in `dir`, after the shell commands
+    /// in `first`.
     fn command(
         &self,
         system: System,
@@ -202,8 +203,9 @@ impl Programs {
             false => "serve zoo.cfg".to_owned(),
         };
         let (program, arguments) = match system {
-            // As Debian's start scripts have it: no heap size (so a quarter of the memory), JMX on,
-            // logging at INFO to a file. The admin web server is off, because its port is fixed.
+            // Matches Debian's start scripts: the default heap size (a quarter of the memory), JMX
+            // enabled, and INFO logging to a file. The admin server is off because its port is
+            // fixed.
             System::Zookeeper => (
                 self.java.clone(),
                 "-Dzookeeper.log.dir=. -Dzookeeper.root.logger=INFO,ROLLINGFILE \
@@ -234,7 +236,7 @@ impl Programs {
                 (self.etcd.clone(), arguments)
             }
         };
-        // Servers end with this process, however that ends.
+        // Kill the servers when this process exits, even if it crashes.
         let guard = match Path::new(SETPRIV).exists() {
             true => format!("{SETPRIV} --pdeathsig KILL --"),
             false => String::new(),
@@ -253,7 +255,7 @@ impl Programs {
     }
 }
 
-/// Of one server; the last two are for the servers among themselves.
+/// The ports of one server. `peer` and `election` are for traffic between servers.
 #[derive(Debug)]
 struct Ports {
     client: u16,
@@ -262,34 +264,34 @@ struct Ports {
     election: u16,
 }
 
-/// Processes of this one, with a folder that is their own. Both are gone once this is dropped, also after
-/// a failure: a comparison writes gigabytes.
+/// A set of server processes and their temporary directory. Dropping it kills the processes and
+/// deletes the directory, even after a failure, because a comparison writes gigabytes.
 #[derive(Debug)]
 pub(crate) struct Servers {
     pub(crate) system: System,
     pub(crate) speaks_etcd: bool,
     pub(crate) addresses: Vec<SocketAddr>,
-    /// Where Quorate's tell Prometheus what they know.
+    /// The addresses of Quorate's Prometheus endpoints.
     pub(crate) metrics: Vec<SocketAddr>,
-    /// From the start of the processes until each had answered its first read.
+    /// The time from spawning the processes until each had served its first read.
     pub(crate) ready_after: Duration,
-    /// How often a run had to be repeated, because they did not serve throughout.
+    /// How many runs were repeated because the servers were unavailable.
     pub(crate) outages: usize,
-    /// Of its own, whatever else is where the user's `--dir` points to.
+    /// A new subdirectory of `--dir`, so that the user's other files there are left alone.
     dir: TempDir,
     commands: Vec<Command>,
-    /// `None` for one that was killed.
+    /// `None` for a server that was killed.
     processes: Vec<Option<Child>>,
 }
 
 impl Servers {
-    /// Starts so many servers without any data, and waits until each of them answers.
+    /// Starts `count` servers without data, and waits until all of them serve reads.
     pub(crate) async fn start(programs: &Programs, system: System, count: usize) -> Result<Self> {
         Self::start_with(programs, system, count, "", "").await
     }
 
-    /// As [`Self::start`], with `more` in their configuration, and after the shell has done `first` in
-    /// what becomes their process.
+    /// Like [`Self::start`], but appends `more` to the configuration, and runs the shell commands
+    /// in `first` in each server's process before it execs the server.
     pub(crate) async fn start_with(
         programs: &Programs,
         system: System,
@@ -356,7 +358,7 @@ impl Servers {
         Ok(fs::write(dir.join("myid"), id)?)
     }
 
-    /// On the data it has. What it prints goes to a file in its folder.
+    /// Starts one server on its existing data. Its output goes to a file in its directory.
     pub(crate) fn start_one(&mut self, index: usize) -> Result<()> {
         let output = File::create(self.dir_of(index).join("output"))?;
         let command = &mut self.commands[index];
@@ -365,7 +367,7 @@ impl Servers {
         Ok(())
     }
 
-    /// Returns once every server serves.
+    /// Waits until every server serves reads.
     pub(crate) async fn wait_until_ready(&mut self) -> Result<()> {
         let since = Instant::now();
         for (index, address) in self.addresses.clone().into_iter().enumerate() {
@@ -380,7 +382,7 @@ impl Servers {
         Ok(())
     }
 
-    /// All that were not ended on purpose still run.
+    /// Fails if a server has exited unexpectedly.
     pub(crate) fn check_running(&mut self) -> Result<()> {
         for index in 0..self.processes.len() {
             if let Some(process) = &mut self.processes[index]
@@ -403,17 +405,18 @@ impl Servers {
         self.processes.iter().flatten().map(Child::id).collect()
     }
 
-    /// Of the first.
+    /// Returns the memory usage of the first running server.
     pub(crate) fn memory(&self) -> Result<Memory> {
         machine::memory(self.pids()[0])
     }
 
-    /// Which of them says that it leads. Asked anew each time, because it may change.
+    /// Returns the index of the leader. Queries the servers on every call, because the leader may
+    /// change.
     pub(crate) async fn leader(&self) -> Result<usize> {
         for (index, address) in self.addresses.iter().enumerate() {
             let leads = match self.speaks_etcd {
                 true => etcd::leads(*address).await?,
-                // `srvr` is a word that ZooKeeper allows by default.
+                // ZooKeeper allows `srvr` by default.
                 false => ask(*address, "srvr")
                     .await
                     .is_ok_and(|answer| answer.lines().any(|line| line == "Mode: leader")),
@@ -425,21 +428,21 @@ impl Servers {
         bail!("no server reports itself as the leader")
     }
 
-    /// Ends one of them at once (SIGKILL).
+    /// Kills one server with SIGKILL.
     pub(crate) fn kill(&mut self, index: usize) {
         if let Some(mut process) = self.processes[index].take() {
-            // Fails only if it has ended already.
+            // Fails only if the process has already exited.
             let _ = process.kill();
             let _ = process.wait();
         }
     }
 
-    /// Asks all to end, and waits until they have. Their data is gone then.
+    /// Stops all servers gracefully and deletes their data.
     pub(crate) async fn stop(mut self) -> Result<()> {
         self.end().await
     }
 
-    /// Asks all to end, and starts them again on their data.
+    /// Stops all servers gracefully and starts them again on their data.
     pub(crate) async fn restart(&mut self) -> Result<()> {
         self.end().await?;
         self.start_all().await
@@ -469,7 +472,7 @@ impl Drop for Servers {
     }
 }
 
-/// zoo.cfg and myid, which ZooKeeper and Quorate read alike.
+/// Writes `zoo.cfg` and `myid`, which ZooKeeper and Quorate both read.
 fn configure(
     dir: &Path,
     system: System,
@@ -503,8 +506,8 @@ fn configure(
     Ok(fs::write(dir.join("zoo.cfg"), config)?)
 }
 
-/// Ports nobody listens on now, all different. Below those that the system gives to outgoing
-/// connections: a server that is dead for a moment must find its own free again.
+/// Returns distinct unused ports. They are below the ephemeral range, so that no outgoing
+/// connection takes a server's port while the server is down.
 fn free_ports(servers: usize, peer_host: Ipv4Addr) -> Result<Vec<Ports>> {
     let first = 10_000 + u16::try_from(std::process::id() % 10_000)?;
     let hosts = [Ipv4Addr::LOCALHOST, peer_host];
@@ -526,7 +529,7 @@ fn free_ports(servers: usize, peer_host: Ipv4Addr) -> Result<Vec<Ports>> {
     servers.collect()
 }
 
-/// Sends a question on a connection of its own, and reads until that is closed.
+/// Sends `question` on a new connection, and reads until the server closes it.
 pub(crate) async fn ask(server: SocketAddr, question: &str) -> Result<String> {
     let ask = async {
         let mut stream = TcpStream::connect(server).await?;
@@ -538,8 +541,8 @@ pub(crate) async fn ask(server: SocketAddr, question: &str) -> Result<String> {
     Ok(timeout(QUESTION_PATIENCE, ask).await??)
 }
 
-/// Waits until `server` answers a read, and returns how long after `since` that was. `check_server` is
-/// asked between attempts, so that a caller can notice that the server has ended.
+/// Waits until `server` serves a read, and returns the time elapsed from `since`. Calls
+/// `check_server` between attempts, so that the caller can detect that the server has exited.
 pub(crate) async fn wait(
     server: SocketAddr,
     is_etcd: bool,
@@ -627,7 +630,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_others_have_in_the_folder_for_data_stays() {
+    async fn cleanup_keeps_unrelated_files_in_the_data_directory() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["Quorate", "etcd"] {
             fs::create_dir(dir.path().join(name)).unwrap();

@@ -1,7 +1,7 @@
-//! From repeated measurements to a table: medians, and ratios of runs that stood side by side.
+//! Turns repeated measurements into a table of medians and of ratios between adjacent runs.
 //!
-//! On a machine whose speed varies from minute to minute, the median of the ratios of neighbouring
-//! runs says more than the ratio of two medians, so that is what the table shows, with its range.
+//! On a machine whose speed varies from minute to minute, the median of the ratios of adjacent runs
+//! is more reliable than the ratio of two medians. The table shows that median and the range.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,14 +14,13 @@ use crate::workload::Op;
 /// The servers that the clients are connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum At {
-    /// As many to each.
+    /// Spread evenly over all servers.
     All,
     Leader,
-    /// One that does not lead.
     Follower,
 }
 
-/// One line of the matrix.
+/// One row of the benchmark matrix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cell {
     pub(crate) name: &'static str,
@@ -55,11 +54,11 @@ const RATE: Value = Outcome::ops_per_second;
 const P50_MS: Value = |outcome| outcome.latency_us(0.5) / 1e3;
 const P99_MS: Value = |outcome| outcome.latency_us(0.99) / 1e3;
 
-/// What was measured of a cell, in the order in which it was: the n-th run of one system stood beside the
-/// n-th of another.
+/// The runs of one cell, in chronological order. The n-th runs of all systems were measured back to
+/// back.
 pub(crate) type Samples = BTreeMap<System, Vec<Outcome>>;
 
-/// One row per cell, with what was measured of these systems.
+/// Formats the results of `systems` as a table with one row per cell.
 pub(crate) fn compared(cells: &[(Cell, Samples)], systems: &[System]) -> String {
     let (mut heading, mut rows) = (Vec::new(), Vec::new());
     for (cell, samples) in cells {
@@ -70,7 +69,7 @@ pub(crate) fn compared(cells: &[(Cell, Samples)], systems: &[System]) -> String 
     markdown(&heading.join(" | "), &rows)
 }
 
-/// The columns of a row, each with its name.
+/// Returns a row as pairs of column name and text.
 fn columns(cell: &Cell, samples: &Samples, systems: &[System]) -> Vec<(String, String)> {
     let of = |system, value, decimals| show(median_of(samples, system, value), decimals);
     let of_all = |value| {
@@ -105,8 +104,8 @@ fn columns(cell: &Cell, samples: &Samples, systems: &[System]) -> Vec<(String, S
     columns
 }
 
-/// A table in Markdown, of figures but for the first column. The names in the heading are separated by
-/// ` | `.
+/// Formats a Markdown table in which all columns except the first are right-aligned. The names in
+/// `heading` are separated by ` | `.
 pub(crate) fn markdown(heading: &str, rows: &[Vec<String>]) -> String {
     let alignments = "|---:".repeat(heading.matches(" | ").count());
     let mut table = format!("| {heading} |\n|---{alignments}|\n");
@@ -116,7 +115,7 @@ pub(crate) fn markdown(heading: &str, rows: &[Vec<String>]) -> String {
     table
 }
 
-/// How Quorate stood to another system in runs side by side: the median, the least and the most.
+/// Returns the median, minimum and maximum ratio of Quorate to another system in adjacent runs.
 fn ratio(samples: &Samples, to: System, value: Value) -> Option<(f64, f64, f64)> {
     let (own, others) = (samples.get(&System::Quorate)?, samples.get(&to)?);
     let pairs = own.iter().zip(others);
@@ -130,7 +129,7 @@ fn median_of(samples: &Samples, system: System, value: Value) -> Option<f64> {
     median(&mut samples.get(&system)?.iter().map(value).collect::<Vec<_>>())
 }
 
-/// Sorts the values; the mean of the middle two if their number is even.
+/// Sorts the values and returns the median: for an even count, the mean of the middle two.
 pub(crate) fn median(values: &mut [f64]) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let upper = *values.get(values.len() / 2)?;
@@ -138,7 +137,7 @@ pub(crate) fn median(values: &mut [f64]) -> Option<f64> {
     Some(f64::midpoint(upper, lower))
 }
 
-/// The smallest of the sorted values that so many percent of them do not exceed; 0 if there are none.
+/// Returns the nearest-rank percentile of sorted values, or 0 if there are none.
 pub(crate) fn percentile<T: Copy + Default>(sorted: &[T], percent: usize) -> T {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).copied().unwrap_or_default()
@@ -165,7 +164,7 @@ mod tests {
     use crate::compare::cells;
     use crate::load::{Stop, Tally};
 
-    /// All operations of a second took so long.
+    /// Returns a one-second run with `ops` operations that each took `ms` milliseconds.
     fn sample(ops: u64, ms: u64) -> Outcome {
         let mut tally = Tally::new(Duration::ZERO, Stop::Count(ops));
         let begun = Instant::now();
@@ -194,9 +193,9 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_compares_runs_that_stood_side_by_side() {
-        // The machine was half as fast in the second repetition; the ratio of medians (250 / 100)
-        // would be wrong, that of neighbours is 2 throughout.
+    fn ratios_compare_adjacent_runs() {
+        // The machine was half as fast in the second repetition. The ratio of medians (250 / 100)
+        // would be wrong; the median ratio of adjacent runs is 2.
         let samples = |rates: [u64; 3]| rates.map(|rate| sample(rate, 1)).into();
         let samples = Samples::from([
             (System::Quorate, samples([400, 200, 250])),

@@ -1,7 +1,8 @@
-//! What a run asks for: which operation comes next, and on which znode.
+//! Generates the requests of a run: which operation comes next, and on which znode.
 //!
-//! A [`Template`] is a whole frame, encoded once; sending it again copies it and overwrites the xid and
-//! the digits of the path, whose width is fixed. So the generator's own cost stays far below a server's.
+//! A [`Template`] is a complete frame that is encoded once. Each request copies it and overwrites
+//! the xid and the fixed-width digits of the path, which keeps the generator's cost far below a
+//! server's.
 
 use std::fmt::{self, Display};
 use std::ops::{Range, RangeInclusive};
@@ -19,7 +20,7 @@ use crate::error::WrongAnswer;
 use crate::run::RunConfig;
 use crate::tree::Tree;
 
-/// Length, xid, operation code and the length of the path stand before the path.
+/// The offset of the path, which follows the frame length, xid, opcode and path length.
 const PATH_AT: usize = 16;
 const XID_AT: usize = 4;
 pub(crate) const PARENT_DIGITS: usize = 5;
@@ -36,13 +37,13 @@ pub(crate) enum Op {
     SyncedGet,
     /// Nine gets for every set, in random order.
     Mixed,
-    /// Taking a lock and letting it go. This and what follows is nothing to do with one request.
+    /// Acquiring and releasing a lock. This and the following operations take several round trips.
     #[value(skip)]
     Lock,
     /// Taking and releasing an uncontended lock on a new path.
     #[value(skip)]
     FreeLock,
-    /// One change, of which all clients are told.
+    /// One change that notifies all clients.
     #[value(skip)]
     Tell,
     /// A session with an ephemeral znode, opened and closed.
@@ -97,9 +98,9 @@ impl Shape {
     }
 }
 
-/// Where nothing else is said; the floor has answers of this length only.
+/// The default data size, and the only size that the floor server returns.
 pub(crate) const DATA_BYTES: usize = 1024;
-/// Frames of more than 1 MiB are refused by servers, and a multi carries 100 creates.
+/// Servers reject frames over 1 MiB, and one multi carries 100 creates.
 const DATA_BYTES_MAX: usize = 8 << 10;
 
 pub(crate) fn parse_data_bytes(text: &str) -> Result<usize, String> {
@@ -109,15 +110,15 @@ pub(crate) fn parse_data_bytes(text: &str) -> Result<usize, String> {
     }
 }
 
-/// One kind of request, and how long the body of a correct reply is: a server cannot be fast by
-/// answering nonsense.
+/// An encoded request and the valid body lengths of its reply. The length check keeps a server from
+/// scoring well with wrong results.
 #[derive(Debug)]
 struct Template {
     frame: BytesMut,
     reply_bytes: RangeInclusive<usize>,
 }
 
-/// The requests that make up an operation, or that a mixed one chooses from.
+/// Returns the requests that make up an operation, or that a mixed operation chooses from.
 fn templates(op: Op, tree: &Tree) -> Result<Vec<Template>> {
     let (parent, path) = (tree.parent(0), tree.child(0));
     let data = &vec![b'd'; tree.shape.data_bytes];
@@ -135,7 +136,7 @@ fn templates(op: Op, tree: &Tree) -> Result<Vec<Template>> {
         Op::Mixed => vec![get, (Request::SetData(set_data(path, data)), stat)],
         Op::Exists => vec![(Request::Exists(unwatched(path)), stat)],
         Op::Children => vec![(Request::GetChildren(unwatched(parent)), 4..=usize::MAX)],
-        // Of the parent: what is named does not matter.
+        // The path of the sync does not matter, so use the parent.
         Op::SyncedGet => {
             let reply = exactly(4 + parent.len());
             vec![(Request::Sync(PathOnly { path: parent }), reply), get]
@@ -150,7 +151,7 @@ fn templates(op: Op, tree: &Tree) -> Result<Vec<Template>> {
     requests.into_iter().map(encode).collect()
 }
 
-/// Draws operations for all clients of a run.
+/// Generates operations for all clients of a run.
 #[derive(Debug)]
 pub(crate) struct Workload {
     pub(crate) op: Op,
@@ -172,7 +173,7 @@ impl Workload {
         })
     }
 
-    /// How many requests make one operation. They are sent together.
+    /// Returns the number of requests in one operation. They are sent together.
     pub(crate) fn requests_per_op(&self) -> usize {
         match self.op {
             Op::Mixed => 1,
@@ -180,7 +181,7 @@ impl Workload {
         }
     }
 
-    /// The next operation, which is never [`Op::Mixed`].
+    /// Returns the next operation, which is never [`Op::Mixed`].
     pub(crate) fn next_op(&mut self) -> Op {
         match self.op {
             Op::Mixed if self.random.random_ratio(1, 10) => Op::Set,
@@ -189,7 +190,7 @@ impl Workload {
         }
     }
 
-    /// The number of the znode, or of the parent, that the next operation is about.
+    /// Returns the number of the znode or parent that the next operation targets.
     pub(crate) fn next_number(&mut self) -> u32 {
         match self.op {
             Op::Create => {
@@ -201,7 +202,8 @@ impl Workload {
         }
     }
 
-    /// Appends the next operation's requests, with the xids from `xid` on. Returns their numbers for [`Self::check`].
+    /// Appends the next operation's requests, with xids starting at `xid`. Returns their template
+    /// indices for [`Self::check`].
     pub(crate) fn next(&mut self, out: &mut BytesMut, xid: i32) -> Range<usize> {
         let first = usize::from(self.op == Op::Mixed && self.next_op() == Op::Set);
         let requests = first..first + self.requests_per_op();
@@ -222,7 +224,7 @@ impl Workload {
         requests
     }
 
-    /// Whether a reply without an error can be right for that request of an operation.
+    /// Checks that a successful reply has a valid length for the template at index `request`.
     pub(crate) fn check(&self, request: usize, body_bytes: usize) -> Result<(), WrongAnswer> {
         let (op, possible) = (self.op, &self.templates[request].reply_bytes);
         match possible.contains(&body_bytes) {
@@ -266,7 +268,7 @@ pub(crate) fn encode_request(
     })
 }
 
-/// Right-aligned, with leading zeros; what does not fit is cut off at the front.
+/// Writes `value` right-aligned with leading zeros. High digits that do not fit are dropped.
 fn write_digits(out: &mut [u8], mut value: u32) {
     for digit in out.iter_mut().rev() {
         *digit = b"0123456789"[(value % 10) as usize];
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_is_the_request_encoded_afresh() {
+    fn a_patched_template_equals_a_freshly_encoded_request() {
         let (mut sent, mut afresh) = (BytesMut::new(), BytesMut::new());
         workload(Op::Create).next(&mut sent, 42);
         workload(Op::Children).next(&mut sent, -3);
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_the_latest_is_a_sync_and_then_a_get() {
+    fn synced_get_sends_a_sync_and_then_a_get() {
         let (mut sent, mut get) = (BytesMut::new(), BytesMut::new());
         workload(Op::SyncedGet).next(&mut sent, 1);
         workload(Op::Get).next(&mut get, 2);
@@ -331,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_of_another_length_than_the_operation_has_is_an_error() {
+    fn check_rejects_replies_of_the_wrong_length() {
         let get = workload(Op::Get);
         assert!(get.check(0, 4 + 10 + 68).is_ok());
         assert!(get.check(0, 4 + 9 + 68).is_err());

@@ -1,7 +1,7 @@
-//! etcd's side of the measuring: the keys a run works on, and a closed loop over them.
+//! Load generation for the etcd API: the keys of a run, and a closed loop over them.
 //!
-//! As with ZooKeeper's protocol: every client is a connection that keeps a fixed number of calls
-//! outstanding, each on a stream of its own; each reply is checked and followed by a new call.
+//! As for the ZooKeeper protocol, each client is one connection with a fixed number of calls in
+//! flight, each on its own stream. Every response is checked and followed by a new call.
 
 pub(crate) mod channel;
 pub(crate) mod fill;
@@ -37,18 +37,18 @@ const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
-/// The default of etcd's package `concurrency`. It renews a lease after a third of that, which is longer than a
-/// run.
+/// The default lease TTL of etcd's `concurrency` package. The package renews a lease after a third
+/// of the TTL, which is longer than a run.
 pub(crate) const LEASE_SECONDS: i64 = 60;
 /// etcd's default for `--max-txn-ops`.
 pub(crate) const TXN_OPERATIONS_MAX: usize = 128;
-/// Calls outstanding while filling and cleaning up.
+/// Calls in flight while filling and cleaning up.
 const FILL_OUTSTANDING: usize = 100;
-/// More than the 100 ms between etcd's commits.
+/// Longer than etcd's commit interval of 100 ms.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(150);
 
-/// A linearizable read, which needs a leader. It returns once the server has applied all that was
-/// acknowledged before.
+/// Performs a linearizable read, which requires a leader. Returns once the server has applied all
+/// previously acknowledged writes.
 pub(crate) async fn read(server: SocketAddr) -> Result<()> {
     revision(server).await.map(drop)
 }
@@ -79,7 +79,6 @@ pub(crate) async fn term(server: SocketAddr) -> Result<u64> {
     Ok(status.raft_term)
 }
 
-/// A lease of so many seconds.
 pub(crate) async fn grant_lease(channel: &Channel, seconds: i64) -> Result<i64> {
     let grant = LeaseGrantRequest {
         ttl: seconds,
@@ -97,14 +96,14 @@ pub(crate) async fn revoke_lease(channel: &Channel, lease: i64) -> Result<()> {
         .map(drop)
 }
 
-/// Has etcd let go of what it keeps of the last writes.
+/// Makes etcd release its buffer of recent writes.
 ///
-/// In version 3.4 every read copies a buffer as long as the last burst of writes, until a commit, of
-/// which there is one every 100 ms if there is something to commit, that has no key in it. Granting a
-/// lease makes for one. Without this a read costs some multiple, and how much depends on what was measured
-/// before.
+/// In etcd 3.4, every read copies a buffer as large as the last burst of writes, until a commit
+/// that contains no key. etcd commits every 100 ms if anything is pending, and granting a lease
+/// causes such a commit. Without this step, reads are several times slower, by a factor that
+/// depends on the previous measurement.
 async fn let_go_of_writes(channel: &Channel) -> Result<()> {
-    // What is pending goes first; and all servers grant it.
+    // The pauses let pending writes commit first, and let all servers apply the grant.
     sleep(COMMIT_INTERVAL).await;
     let lease = grant_lease(channel, 60).await?;
     sleep(COMMIT_INTERVAL).await;
@@ -113,7 +112,7 @@ async fn let_go_of_writes(channel: &Channel) -> Result<()> {
     Ok(())
 }
 
-/// As [`crate::run::measure_afresh`].
+/// The etcd counterpart of [`crate::run::measure_afresh`].
 pub(crate) async fn measure(job: &Job<'_>) -> Result<Outcome> {
     let (servers, config) = (job.servers, job.config);
     let tree = &Tree::new(servers, config.shape);
@@ -140,7 +139,7 @@ pub(crate) async fn measure(job: &Job<'_>) -> Result<Outcome> {
         channels.push(Arc::new(Channel::connect(*server).await?));
     }
     let workload = shared(Workload::new(tree, config)?);
-    // In turn, so that the first calls of all clients are spread as well.
+    // Round-robin, so that the first calls are also spread across the clients.
     let streams = channels.len() * config.outstanding;
     let streams = channels.iter().cycle().take(streams).map(Arc::clone);
     let run = |channel, tally| keep_calling(channel, Arc::clone(&workload), value.clone(), tally);
@@ -152,7 +151,7 @@ pub(crate) async fn measure(job: &Job<'_>) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// One stream's part.
+/// Sends calls sequentially on one stream until the run ends.
 async fn keep_calling(
     channel: Arc<Channel>,
     workload: Shared<Workload>,
@@ -169,7 +168,7 @@ async fn keep_calling(
             let number = workload.next_number();
             (workload.next_op(), workload.tree.child(number).into())
         };
-        // A server cannot be fast by answering nonsense.
+        // Check the response, so that a server cannot score well with wrong results.
         let is_right = if op.is_write() {
             let value = value.clone();
             let lease = 0;

@@ -1,8 +1,8 @@
-//! Far too much of everything: what it costs a server, and what other clients notice of it.
+//! Overload scenarios: what extreme load costs a server, and how it affects other clients.
 //!
-//! Each scene has servers of its own, with a probe on each: a client that writes and pings all the time
-//! and notes how long every answer took. Then comes the strain. A scene ends in one line: what was
-//! measured, beside the aim. An aim that Quorate misses makes the command fail.
+//! Each scenario (a `Scene`) starts its own servers and attaches probes: clients that write and
+//! ping continuously and record every latency. It then applies the load and prints one line with
+//! the measurements and their targets. The command fails if Quorate misses a target.
 
 mod connections;
 mod limits;
@@ -30,14 +30,14 @@ use crate::servers::{Programs, Servers, System};
 use crate::session::Session;
 use crate::table::percentile;
 
-/// Clients come from so many addresses.
+/// The number of source addresses that clients connect from.
 const ADDRESSES: usize = 200;
-/// Before a strain, to see what is usual.
+/// How long the baseline is measured before the load starts.
 const CALM: Duration = Duration::from_secs(3);
-/// Between an answer and a probe's next request: often enough to notice any pause that matters, seldom
-/// enough to be no load.
+/// The pause between a probe's requests: short enough to detect any relevant stall, and long enough
+/// to add no real load.
 const PAUSE: Duration = Duration::from_millis(1);
-/// The shortest and the longest session that the default configuration gives.
+/// The minimum and maximum session timeouts of the default configuration.
 const SHORT_SESSION_MS: i32 = 4_000;
 const LONG_SESSION_MS: i32 = 40_000;
 
@@ -98,7 +98,7 @@ enum Scene {
     TenfoldChildren,
 }
 
-/// What probes have noticed in a span of time.
+/// The latencies that the probes observed during an interval.
 #[derive(Clone, Copy, Debug, Default)]
 struct Noticed {
     answers: usize,
@@ -107,14 +107,14 @@ struct Noticed {
     max_ms: f64,
 }
 
-/// The servers of a scene, the probes on them, and what was measured.
+/// The servers, probes and results of one scenario.
 struct Stage {
     is_short: bool,
     servers: Servers,
     probes: Vec<Probe>,
-    /// What the probes noticed before the strain.
+    /// The baseline, measured before the load.
     before: Noticed,
-    /// What was measured, in words.
+    /// The results, formatted for the report.
     measured: Vec<String>,
     missed: usize,
 }
@@ -124,12 +124,12 @@ impl Stage {
         self.servers.addresses[0]
     }
 
-    /// A number of the scene's, in proportion to the run.
+    /// Scales `count` down to 1/100 for `--short`.
     fn scaled(&self, count: usize) -> usize {
         if self.is_short { count / 100 } else { count }
     }
 
-    /// Starts a probe on each of the first servers, and sees what is usual.
+    /// Starts a probe on each of the first `servers` servers, and measures the baseline.
     async fn probe(&mut self, servers: usize) -> Result<()> {
         for server in &self.servers.addresses[..servers] {
             let probe = Probe::start(*server, "strain", PAUSE).await?;
@@ -145,8 +145,8 @@ impl Stage {
         self.noticed(since)
     }
 
-    /// The worst of what the probes have noticed since then. An answer that is still due counts with the
-    /// time it has taken so far, so that a pause that goes on is not missed.
+    /// Returns the worst latencies of any probe from `since` until now. A pending request counts
+    /// with its elapsed time, so that an ongoing stall is not missed.
     fn noticed(&self, since: Instant) -> Noticed {
         let mut worst = Noticed::default();
         for probe in &self.probes {
@@ -171,7 +171,7 @@ impl Stage {
         Ok(self.servers.memory()?.rss_kib as f64 / 1024.0)
     }
 
-    /// The `number`th client's connection, and a session of so long on it.
+    /// Connects as client `number` and opens a session with the given timeout.
     async fn open(&self, number: usize, timeout_ms: i32) -> Result<Session> {
         let server = self.servers.addresses[number % self.servers.addresses.len()];
         let stream = Either::Left(dial(number, server, None).await?);
@@ -180,12 +180,12 @@ impl Stage {
         Ok(session)
     }
 
-    /// Something without an aim.
+    /// Records a result that has no target.
     fn note(&mut self, text: String) {
         self.measured.push(text);
     }
 
-    /// Something that is to be at most `aim`.
+    /// Records a result that must not exceed `aim`.
     fn at_most(&mut self, what: &str, value: f64, aim: f64, unit: &str) {
         let text = format!("{what} {value:.1} {unit} (target: at most {aim:.0})");
         self.holds(value <= aim, text);
@@ -196,7 +196,7 @@ impl Stage {
         self.measured.push(text);
     }
 
-    /// What the strain since then was to clients that have no part in it.
+    /// Records how the load affected unrelated clients.
     fn others(&mut self, noticed: Noticed) {
         self.at_most("other clients' max latency", noticed.max_ms, 200.0, "ms");
         let (p99, before) = (noticed.p99_ms, self.before.p99_ms);
@@ -204,7 +204,7 @@ impl Stage {
     }
 }
 
-/// Connects as the `number`th client; `receive_bytes` bounds what the kernel takes in unread.
+/// Connects as client `number`. `receive_bytes` limits the kernel's receive buffer.
 async fn dial(number: usize, server: SocketAddr, receive_bytes: Option<u32>) -> Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     if let Some(bytes) = receive_bytes {
@@ -218,7 +218,7 @@ async fn dial(number: usize, server: SocketAddr, receive_bytes: Option<u32>) -> 
     Ok(stream)
 }
 
-/// Plays the scenes, and prints a line for each.
+/// Runs the scenarios and prints a line for each.
 pub(crate) async fn strain(args: &StrainArgs) -> Result<()> {
     let scenes = match args.scene.is_empty() {
         true => Scene::value_variants(),
@@ -236,11 +236,11 @@ pub(crate) async fn strain(args: &StrainArgs) -> Result<()> {
     Ok(())
 }
 
-/// Prints how much there was of what, and what was measured; returns how many aims were missed.
+/// Runs one scenario and prints its size and results. Returns the number of missed targets.
 async fn play(args: &StrainArgs, scene: Scene) -> Result<usize> {
     let begun = Instant::now();
     let (count, more, first) = match scene {
-        // Strangers stay for as long as the scene lasts.
+        // Keep connections without a session open for the whole scenario.
         Scene::Descriptors => (3, "nio.sessionlessCnxnTimeout=60000\n", "ulimit -n 256"),
         Scene::WatchesEnsemble | Scene::EphemeralsEnsemble | Scene::ReadsBesideWritesEnsemble => {
             (3, "", "")
@@ -279,7 +279,7 @@ async fn play(args: &StrainArgs, scene: Scene) -> Result<usize> {
         Scene::EphemeralsEnsemble => znodes::ephemerals(&mut stage, &["closed", "expired"]).await?,
     };
     stage.probes.into_iter().try_for_each(Probe::stop)?;
-    // Which makes sure that none has ended by itself.
+    // Stopping also checks that no server has exited unexpectedly.
     stage.servers.stop().await?;
     if scene == Scene::Memory {
         fs::remove_dir(limits::GROUP)?;
@@ -305,11 +305,11 @@ async fn play(args: &StrainArgs, scene: Scene) -> Result<usize> {
     Ok(missed)
 }
 
-/// Both sides of a connection are on this machine, and each has a process of its own. What it starts
-/// has the same limit.
+/// Raises the file descriptor limit to its maximum. The servers inherit it, so it covers both ends
+/// of each connection.
 fn raise_descriptor_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let current = maximum;
-    // Without it the large scenes fail, and say why.
+    // If this fails, the large scenarios fail with their own error.
     let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
