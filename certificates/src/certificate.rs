@@ -1,29 +1,29 @@
 //! The fields of an X.509 certificate (RFC 5280, section 4.1).
 //!
-//! Certificates of version 1 have no extensions: neither names beside the subject's nor constraints. Java takes
-//! them, and so do the rules here.
+//! Version 1 certificates have no extensions, and therefore no alternative names or constraints.
+//! Java accepts them, and so does this crate.
 
 use std::collections::BTreeSet;
 
 use crate::der::{Malformed, Reader, seconds, tag};
 
-/// Extensions, by the last number of their names: 2.5.29.N.
+/// Extension OIDs. Most have the form 2.5.29.N.
 pub(crate) mod extension {
     pub(crate) const KEY_USAGE: &[u8] = &[0x55, 0x1d, 15];
     pub(crate) const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 17];
     pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
     pub(crate) const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 30];
-    /// Where an authority lists what it has revoked. Nobody asks there.
+    /// `cRLDistributionPoints`. The revocation lists that it names are never fetched.
     const REVOCATIONS: &[u8] = &[0x55, 0x1d, 31];
     pub(crate) const POLICIES: &[u8] = &[0x55, 0x1d, 32];
     pub(crate) const POLICY_MAPPINGS: &[u8] = &[0x55, 0x1d, 33];
     pub(crate) const POLICY_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 36];
     pub(crate) const PURPOSES: &[u8] = &[0x55, 0x1d, 37];
     pub(crate) const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 54];
-    /// `netscape-cert-type`, 2.16.840.1.113730.1.1, from before there were purposes.
+    /// `netscape-cert-type`, 2.16.840.1.113730.1.1, which predates `extendedKeyUsage`.
     pub(crate) const NETSCAPE_TYPE: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
 
-    /// Those whose meaning is seen to, so that they may be critical.
+    /// The extensions that this crate handles, and which may therefore be marked critical.
     pub(super) const UNDERSTOOD: [&[u8]; 11] = [
         KEY_USAGE,
         ALTERNATIVE_NAMES,
@@ -45,7 +45,7 @@ const SIGN_CERTIFICATES: usize = 5;
 /// `anyExtendedKeyUsage`, 2.5.29.37.0.
 const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 37, 0];
 
-/// What a certificate is shown for.
+/// The TLS role for which a certificate is presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Server,
@@ -53,7 +53,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// `id-kp-serverAuth` and `id-kp-clientAuth`, 1.3.6.1.5.5.7.3.
+    /// Returns the OID `id-kp-serverAuth` or `id-kp-clientAuth`, under 1.3.6.1.5.5.7.3.
     fn name(self) -> &'static [u8] {
         match self {
             Self::Server => &[0x2b, 6, 1, 5, 5, 7, 3, 1],
@@ -69,14 +69,14 @@ impl Purpose {
     }
 }
 
-/// One certificate, as it was read.
+/// A parsed X.509 certificate.
 #[derive(Clone, Copy, Debug)]
 pub struct Certificate<'a> {
     /// The complete encoding.
     pub(crate) whole: &'a [u8],
-    /// What the issuer has signed.
+    /// The `TBSCertificate`, which the issuer signed.
     pub(crate) signed: &'a [u8],
-    /// With which algorithm, as in the TLS library's `AlgorithmIdentifier`.
+    /// Encoded like the TLS library's `AlgorithmIdentifier`.
     pub(crate) signature_algorithm: &'a [u8],
     pub(crate) signature: &'a [u8],
     /// 1 to 3.
@@ -84,7 +84,7 @@ pub struct Certificate<'a> {
     pub(crate) serial: &'a [u8],
     /// The issuer's name, without tag and length.
     pub issuer: &'a [u8],
-    /// The subject's name, likewise.
+    /// The subject's name, without tag and length.
     pub subject: &'a [u8],
     /// Seconds since 1970.
     pub not_before: i64,
@@ -97,23 +97,25 @@ pub struct Certificate<'a> {
 /// A `SubjectPublicKeyInfo`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PublicKey<'a> {
-    /// All of it, with tag and length.
+    /// The complete encoding, including tag and length.
     pub(crate) whole: &'a [u8],
     pub(crate) algorithm: &'a [u8],
     pub(crate) bits: &'a [u8],
 }
 
 impl<'a> Certificate<'a> {
+    /// Parses a DER-encoded certificate.
+    ///
     /// # Errors
     ///
-    /// [`Malformed`]: these bytes are no certificate.
+    /// [`Malformed`] if the bytes are not a valid certificate.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut all = Reader::new(bytes);
         let mut outer = all.enter(tag::SEQUENCE)?;
         let signed = outer.element()?;
         let signature_algorithm = outer.take(tag::SEQUENCE)?;
         let signature = outer.bit_string()?;
-        // Nobody has signed what comes behind.
+        // Reject trailing data, which the signature does not cover.
         if signed.tag != tag::SEQUENCE || !outer.is_empty() || !all.is_empty() {
             return Err(Malformed);
         }
@@ -124,7 +126,7 @@ impl<'a> Certificate<'a> {
             None => 1,
         };
         let serial = fields.take(tag::INTEGER)?;
-        // Nobody has signed the algorithm outside.
+        // The outer algorithm is not signed, so it must match the inner one.
         if fields.take(tag::SEQUENCE)? != signature_algorithm {
             return Err(Malformed);
         }
@@ -134,7 +136,7 @@ impl<'a> Certificate<'a> {
         let not_after = seconds(validity.element()?)?;
         let subject = fields.take(tag::SEQUENCE)?;
         let key = PublicKey::parse(fields.element()?.whole)?;
-        // Unique identifiers, which nobody has used for long.
+        // Skip the obsolete issuer and subject unique identifiers.
         fields.take_if(tag::context_bytes(1))?;
         fields.take_if(tag::context_bytes(2))?;
         let extensions = match fields.take_if(tag::context(3))? {
@@ -144,7 +146,7 @@ impl<'a> Certificate<'a> {
         if !fields.is_empty() || !(1..=3).contains(&version) {
             return Err(Malformed);
         }
-        // One that is there twice could mean one thing here and another elsewhere.
+        // Reject duplicate extensions, which other parsers could interpret differently.
         let mut seen = BTreeSet::new();
         for extension in extensions.each(Extension::read)? {
             if version < 3 || !seen.insert(extension.id) {
@@ -167,17 +169,19 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Whether it may sign others as one that somebody shows. Before version 3 no certificate says so.
+    /// Returns true if the certificate may act as an intermediate CA. This requires version 3.
     pub(crate) fn may_sign(&self) -> Result<bool, Malformed> {
         Ok(self.authority()?.is_some() && self.key_usage(SIGN_CERTIFICATES)?)
     }
 
-    /// Whether it may sign others as one of a trust store: there, Java takes any of version 1 for an authority's.
+    /// Returns true if the certificate may act as a CA when it is in a trust store. As in Java,
+    /// every certificate older than version 3 may.
     pub fn is_authority(&self) -> bool {
         self.version < 3 || self.authority().is_ok_and(|authority| authority.is_some())
     }
 
-    /// `None`: it is no authority's. Otherwise how many more may follow it, if it says so.
+    /// Reads `basicConstraints`. Returns `None` for a non-CA certificate, and otherwise the
+    /// optional path length limit.
     pub(crate) fn authority(&self) -> Result<Option<Option<u32>>, Malformed> {
         let mut constraints = self.sequence(extension::BASIC_CONSTRAINTS)?;
         let is_authority = constraints.take_if(tag::BOOLEAN)?;
@@ -190,17 +194,20 @@ impl<'a> Certificate<'a> {
             .then_some(length))
     }
 
-    /// Whether its key may prove whose connection it is. Old certificates do not say so and are believed here, as they
-    /// are by other libraries; Java refuses them.
+    /// Returns true if `keyUsage` is absent or permits `digitalSignature`, which a handshake uses.
+    ///
+    /// Old certificates lack that bit. This crate accepts them, as other libraries do; Java rejects
+    /// them.
     pub(crate) fn may_prove(&self) -> Result<bool, Malformed> {
         self.key_usage(DIGITAL_SIGNATURE)
     }
 
-    /// Whether it may be shown for this. The Netscape type, which is older than the purposes, counts only if it is critical.
+    /// Returns true if the certificate is valid for `purpose`. The older Netscape certificate type
+    /// is enforced only if it is critical.
     ///
     /// # Errors
     ///
-    /// [`Malformed`]: what it says of that is damaged.
+    /// [`Malformed`] if one of the relevant extensions is corrupt.
     pub fn is_for(&self, purpose: Purpose) -> Result<bool, Malformed> {
         let is_of_kind = match self.critical(extension::NETSCAPE_TYPE) {
             Some(kinds) => bit(kinds, purpose.netscape_bit())?,
@@ -209,7 +216,7 @@ impl<'a> Certificate<'a> {
         Ok(is_of_kind && self.has_purpose(purpose)?)
     }
 
-    /// One that names no purpose is for all.
+    /// Returns true if `extendedKeyUsage` is absent or permits `purpose`.
     pub(crate) fn has_purpose(&self, purpose: Purpose) -> Result<bool, Malformed> {
         let Some(purposes) = self.extension(extension::PURPOSES) else {
             return Ok(true);
@@ -231,7 +238,7 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// The name of an extension that has to be understood, and is not.
+    /// Returns the OID of the first unsupported critical extension.
     pub(crate) fn not_understood(&self) -> Option<&'a [u8]> {
         let mut critical = self
             .extensions()
@@ -244,7 +251,7 @@ impl<'a> Certificate<'a> {
         Some(self.extensions().find(|it| it.id == id)?.value)
     }
 
-    /// An extension that nobody may pass over.
+    /// Returns the value of an extension if it is marked critical.
     pub(crate) fn critical(&self, id: &[u8]) -> Option<&'a [u8]> {
         Some(
             self.extensions()
@@ -253,7 +260,8 @@ impl<'a> Certificate<'a> {
         )
     }
 
-    /// The elements of an extension whose value is a sequence. An absent extension has none.
+    /// Returns the elements of an extension whose value is a sequence. An absent extension has
+    /// none.
     pub(crate) fn sequence(&self, id: &[u8]) -> Result<Reader<'a>, Malformed> {
         match self.extension(id) {
             Some(value) => Reader::new(value).enter(tag::SEQUENCE),
@@ -284,7 +292,7 @@ impl<'a> Extension<'a> {
     }
 }
 
-/// Whether a bit is set of a `BIT STRING`, whose first byte says how many of the last ones do not count.
+/// Tests a bit of a `BIT STRING`, whose first content byte is the number of unused trailing bits.
 fn bit(string: &[u8], number: usize) -> Result<bool, Malformed> {
     let bits = Reader::new(string).take(tag::BIT_STRING)?;
     let bits = bits.get(1..).ok_or(Malformed)?;

@@ -1,6 +1,7 @@
-//! DER, as far as certificates, keys and key stores need it (ITU-T X.690).
+//! The subset of DER (ITU-T X.690) that certificates, keys and key stores need.
 //!
-//! [`Reader`] cuts elements off a slice and copies nothing. Lengths are definite, as DER demands.
+//! [`Reader`] parses elements from a slice without copying. Lengths must be definite, as DER
+//! requires.
 //!
 //! The `der` crate does the bounds checks, bit strings and calendar. Its header, integer and time decoders reject
 //! encodings that occur in certificates and key stores, so this module adds padded lengths and integers, tags such as
@@ -21,33 +22,33 @@ pub mod tag {
     pub const SEQUENCE: u8 = 0x30;
     pub const SET: u8 = 0x31;
 
-    /// A field with a number of its own that is an element itself.
+    /// Returns the tag of a constructed context-specific field, which contains other elements.
     pub const fn context(number: u8) -> u8 {
         0xa0 | number
     }
 
-    /// The same for one that has bytes in it.
+    /// Returns the tag of a primitive context-specific field, which contains raw bytes.
     pub const fn context_bytes(number: u8) -> u8 {
         0x80 | number
     }
 }
 
-/// The bytes are not what belongs in this place.
+/// The input is not valid DER or does not have the expected structure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the data is corrupt or is not a certificate")]
 pub struct Malformed;
 
-/// One element.
+/// One DER element: tag, length and contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Element<'a> {
     pub tag: u8,
-    /// What is in it.
+    /// The contents, without tag and length.
     pub value: &'a [u8],
-    /// The same with tag and length.
+    /// The complete encoding, including tag and length.
     pub whole: &'a [u8],
 }
 
-/// Elements one after the other.
+/// Reads consecutive DER elements from a slice.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -62,7 +63,7 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    /// The next element, whatever it is.
+    /// Reads the next element, whatever its tag.
     pub fn element(&mut self) -> Result<Element<'a>, Malformed> {
         let (tag, value, end) = first_element(self.rest).map_err(|_| Malformed)?;
         let (whole, rest) = self.rest.split_at_checked(end).ok_or(Malformed)?;
@@ -70,7 +71,7 @@ impl<'a> Reader<'a> {
         Ok(Element { tag, value, whole })
     }
 
-    /// What is in the next element, which has to have this tag.
+    /// Reads the contents of the next element, which must have this tag.
     pub fn take(&mut self, tag: u8) -> Result<&'a [u8], Malformed> {
         let element = self.element()?;
         match element.tag == tag {
@@ -79,12 +80,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next element's elements.
+    /// Returns a reader over the contents of the next element, which must have this tag.
     pub fn enter(&mut self, tag: u8) -> Result<Self, Malformed> {
         self.take(tag).map(Self::new)
     }
 
-    /// As [`Reader::take`], if the next element has this tag.
+    /// Like [`Reader::take`], but returns `None` unless the next element has this tag.
     pub fn take_if(&mut self, tag: u8) -> Result<Option<&'a [u8]>, Malformed> {
         match self.rest.first() == Some(&tag) {
             true => self.take(tag).map(Some),
@@ -92,14 +93,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A number that is not negative.
+    /// Reads an `INTEGER` as an unsigned 32-bit number.
     pub fn number(&mut self) -> Result<u32, Malformed> {
         let digits = self.take(tag::INTEGER)?;
         let digits = digits.strip_prefix(&[0]).unwrap_or(digits);
         unsigned(digits).ok_or(Malformed)
     }
 
-    /// The whole bytes of a bit string.
+    /// Reads a `BIT STRING` that consists of whole bytes.
     pub fn bit_string(&mut self) -> Result<&'a [u8], Malformed> {
         let bits = AnyRef::new(Tag::BitString, self.take(tag::BIT_STRING)?)
             .and_then(AnyRef::decode_as::<BitStringRef<'a>>);
@@ -134,7 +135,7 @@ fn unsigned(digits: &[u8]) -> Option<u32> {
     (digits.len() <= 4).then(|| digits.iter().fold(0, append))
 }
 
-/// An element with these bytes in it.
+/// Encodes an element with the given tag and contents.
 pub fn element(tag: u8, value: &[u8]) -> Vec<u8> {
     let mut whole = vec![tag];
     match u8::try_from(value.len()) {
@@ -143,7 +144,7 @@ pub fn element(tag: u8, value: &[u8]) -> Vec<u8> {
             let length = value.len().to_be_bytes();
             let zeros = length.iter().take_while(|digit| **digit == 0).count();
             let digits = &length[zeros..];
-            // A length has at most eight digits.
+            // A length has at most eight bytes.
             whole.push(0x80 | u8::try_from(digits.len()).unwrap_or(0x7f));
             whole.extend_from_slice(digits);
         }
@@ -152,7 +153,8 @@ pub fn element(tag: u8, value: &[u8]) -> Vec<u8> {
     whole
 }
 
-/// Seconds since 1970 of a `Time` as certificates have it: two forms, both in UTC (RFC 5280, 4.1.2.5).
+/// Converts a certificate's `Time` to seconds since 1970. Both of its forms are in UTC
+/// (RFC 5280, section 4.1.2.5).
 pub fn seconds(time: Element<'_>) -> Result<i64, Malformed> {
     let text = time.value.strip_suffix(b"Z").ok_or(Malformed)?;
     if !text.iter().all(u8::is_ascii_digit) {
@@ -184,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elements_are_read_as_they_were_written() {
+    fn elements_round_trip() {
         for length in [0, 1, 127, 128, 255, 256, 70_000] {
             let value = vec![7; length];
             let written = element(tag::OCTET_STRING, &value);
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_beyond_the_end_and_one_that_is_left_open_are_malformed() {
+    fn truncated_elements_and_indefinite_lengths_are_malformed() {
         for bytes in [
             &[][..],
             &[0x30],
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_read_in_both_forms() {
+    fn parses_utc_time_and_generalized_time() {
         for (tag, text, seconds) in [
             (tag::UTC_TIME, "700101000000Z", Ok(0)),
             (tag::UTC_TIME, "491231235959Z", Ok(2_524_607_999)),

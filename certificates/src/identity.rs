@@ -1,7 +1,8 @@
-//! Whom one side shows itself as: a key, and the certificates that lead from it to an authority.
+//! Selects the private key and certificate chain that a TLS endpoint presents.
 //!
-//! Files hold more than one, as certificates are renewed under a new name beside the old one. Of those that are valid
-//! the one that lasts longest is shown. Java shows some that is valid.
+//! A file may hold several identities, because a renewed certificate is often stored under a new
+//! alias beside the old one. Among the valid certificates, the one that expires last is presented.
+//! Java presents an arbitrary valid one.
 
 use std::sync::Arc;
 
@@ -17,31 +18,33 @@ use crate::der::{Malformed, Reader, element, tag};
 use crate::names::are_same;
 use crate::p521;
 
-/// What to show.
+/// The selected key and certificate chain.
 #[derive(Debug)]
 pub struct Identity {
     pub shown: CertifiedKey,
-    /// How many there were to choose from.
+    /// The number of candidate certificates.
     pub choices: usize,
-    /// When another one will be the better choice, as it becomes valid: seconds since 1970.
+    /// When a better candidate becomes valid, in seconds since 1970.
     pub better_from: Option<i64>,
 }
 
-/// Why there is nothing to show.
+/// Why no identity could be selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unusable {
     BadCertificate,
     UnsupportedKey,
-    /// None of the certificates is for one of the keys.
+    /// No certificate matches any of the keys.
     KeyMismatch,
 }
 
 impl Identity {
-    /// Finds the certificates of the keys, whatever order they are in, and chooses. `now`: seconds since 1970.
+    /// Matches certificates to keys, in any order, and selects the best pair. `now` is in seconds
+    /// since 1970.
     ///
     /// # Errors
     ///
-    /// [`Unusable`]: of the first key, if there is nothing to show for any.
+    /// [`Unusable`] if a certificate is malformed or no key is usable. In the latter case, the
+    /// error describes the first key.
     pub fn choose(
         keys: &[PrivateKeyDer<'static>],
         certificates: &[CertificateDer<'static>],
@@ -86,7 +89,7 @@ impl Identity {
     }
 }
 
-/// A key that can be used, and the places of its certificates: there may be an old and a new one.
+/// Returns the signing key and the indices of its certificates, such as an old and a renewed one.
 fn owned(
     key: &PrivateKeyDer<'static>,
     certificates: &[Certificate<'_>],
@@ -101,7 +104,8 @@ fn owned(
     }
 }
 
-/// From the certificate `own` to the last issuer that is there, by place. There may be several of the same name.
+/// Returns the indices of the chain from `own` to the last available issuer. Checks signatures,
+/// because several issuers may have the same name.
 fn chain(own: usize, certificates: &[Certificate<'_>]) -> Vec<usize> {
     let mut chain = vec![own];
     let mut last = own;
@@ -134,7 +138,7 @@ fn signing_key(
     let PrivateKeyDer::Pkcs8(key) = key else {
         return Err(Unusable::UnsupportedKey);
     };
-    // Java leaves the public half out of a key on an elliptic curve, and the library wants it there.
+    // Java omits the public key from EC private keys, but the TLS library requires it.
     let candidates = certificates.iter().filter(|it| is_elliptic(&it.key));
     let mut error = Unusable::UnsupportedKey;
     for certificate in candidates {
@@ -154,8 +158,8 @@ fn is_elliptic(key: &PublicKey<'_>) -> bool {
     curves.iter().any(|curve| curve.as_ref() == key.algorithm)
 }
 
-/// A private key (RFC 5958) on an elliptic curve (RFC 5915) with its public half. `None` if it is on another
-/// curve than that.
+/// Adds the public key to a PKCS #8 (RFC 5958) EC private key (RFC 5915). Returns `None` if the two
+/// keys use different curves.
 fn with_public_half(key: &[u8], public: &PublicKey<'_>) -> Result<Option<Vec<u8>>, Malformed> {
     let mut fields = Reader::new(key).enter(tag::SEQUENCE)?;
     let version = fields.element()?;
@@ -165,7 +169,7 @@ fn with_public_half(key: &[u8], public: &PublicKey<'_>) -> Result<Option<Vec<u8>
     }
     let mut private = fields.enter(tag::OCTET_STRING)?.enter(tag::SEQUENCE)?;
     let private_version = private.element()?;
-    // A point is a byte that says how it is written, and two numbers of this length.
+    // A point is a format byte followed by two coordinates of this length.
     let length = public.bits.len().saturating_sub(1) / 2;
     let number = of_length(private.take(tag::OCTET_STRING)?, length)?;
 
@@ -181,7 +185,8 @@ fn with_public_half(key: &[u8], public: &PublicKey<'_>) -> Result<Option<Vec<u8>
     Ok(Some(element(tag::SEQUENCE, &whole)))
 }
 
-/// Java has written private numbers without their leading zeros, or with one too many.
+/// Normalizes a private scalar to `length` bytes. Java has written scalars without their leading
+/// zeros, or with an extra one.
 pub(crate) fn of_length(number: &[u8], length: usize) -> Result<Vec<u8>, Malformed> {
     let number = &number[number.iter().take_while(|digit| **digit == 0).count()..];
     let zeros = length.checked_sub(number.len()).ok_or(Malformed)?;
@@ -196,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    /// The beginning of 2030, and of 2600.
+    /// The start of the years 2030 and 2600.
     const NOW: i64 = 1_893_456_000;
     const LATER: i64 = 19_880_899_200;
 
@@ -212,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_for_later_is_shown_once_it_is_valid() {
+    fn a_future_certificate_is_selected_once_it_is_valid() {
         let key = KeyPair::generate().unwrap();
         let both = [years(2500, 4000), years(2000, 3000)];
         let both = both.map(|it| it.self_signed(&key).unwrap().der().clone());
@@ -226,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_authorities_of_one_name_the_one_is_shown_that_has_signed() {
+    fn chain_uses_the_signing_ca_when_two_cas_share_a_name() {
         let mut params = years(2000, 4000);
         params.distinguished_name.push(DnType::CommonName, "ca");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -1,6 +1,6 @@
-//! Names: whether two are the same, and which hosts a certificate is for.
+//! Comparison of distinguished names, and host name verification.
 //!
-//! Hosts are compared as ZooKeeper's `ZKHostnameVerifier` does it.
+//! Host names are matched as in ZooKeeper's `ZKHostnameVerifier`.
 
 use std::net::IpAddr;
 
@@ -10,16 +10,16 @@ use crate::der::{Element, Malformed, Reader, tag};
 /// `commonName`, 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 
-/// One of the `subjectAltName`s, or what a constraint allows of them.
+/// A `subjectAltName` entry, or a name in a name constraint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GeneralName<'a> {
     Email(&'a [u8]),
     Host(&'a [u8]),
-    /// Without tag and length.
+    /// A distinguished name, without tag and length.
     Directory(&'a [u8]),
     Uri(&'a [u8]),
     Address(&'a [u8]),
-    /// Of this tag.
+    /// Any other kind of name, identified by its tag.
     Other(u8),
 }
 
@@ -42,8 +42,8 @@ impl<'a> GeneralName<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// Whether the certificate is for `host`: a name or an address among its alternative names, or, where it has neither,
-    /// one of its common names.
+    /// Returns true if a DNS name or IP address among the alternative names matches `host`. Falls
+    /// back to the common names if the certificate has neither kind.
     pub fn is_for_host(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         match self.alternative_names() {
@@ -64,8 +64,8 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// Returns true if an alternative name matches `host` as in Go: the common name does not count, and an asterisk only
-    /// as the whole first label.
+    /// Returns true if an alternative name matches `host` by Go's rules: the common name is
+    /// ignored, and a wildcard must be the whole first label.
     pub(crate) fn names_host(&self, host: &str) -> bool {
         let host = host
             .trim_matches(['[', ']'])
@@ -84,7 +84,7 @@ impl<'a> Certificate<'a> {
             .is_ok_and(|names| names.iter().any(matches))
     }
 
-    /// The hosts that it is for, for people to read.
+    /// Returns the hosts that the certificate is valid for, for display.
     pub fn hosts(&self) -> Vec<String> {
         let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
         let names = self.alternative_names().unwrap_or_default();
@@ -114,13 +114,13 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// The common name of the certificate's subject, if it has one that is text: the user that it stands for in etcd.
+/// Returns the subject's common name, if it is valid UTF-8. etcd uses it as the user name.
 pub fn common_name_of(certificate: &[u8]) -> Option<String> {
     let name = Certificate::parse(certificate).ok()?.common_names().pop()?;
     String::from_utf8(name.to_vec()).ok()
 }
 
-/// The URI among the certificate's alternative names, if it has exactly one, as a SPIFFE certificate must.
+/// Returns the URI among the alternative names if there is exactly one, as SPIFFE requires.
 pub fn uri_of(certificate: &[u8]) -> Option<String> {
     let names = Certificate::parse(certificate).ok()?.alternative_names();
     let mut uris = names.ok()?.into_iter().filter_map(|name| match name {
@@ -139,8 +139,8 @@ fn address(octets: &[u8]) -> Option<IpAddr> {
         .ok()
 }
 
-/// Whether a name in a certificate is that of a host, which is in small letters. An asterisk stands for one label, or a
-/// part of it.
+/// Returns true if a name from a certificate matches `host`, which must be in lower case. A
+/// wildcard matches one label or part of one.
 pub(crate) fn stands_for(name: &[u8], host: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let Some(asterisk) = name.iter().position(|byte| *byte == b'*') else {
@@ -151,11 +151,11 @@ pub(crate) fn stands_for(name: &[u8], host: &str) -> bool {
     let stood_for = rest.and_then(|rest| rest.strip_suffix(end));
     let is_label =
         |label: &[u8]| !label.contains(&b'.') && (!label.is_empty() || !begin.is_empty());
-    // No address is below a domain.
+    // Wildcards never match IP addresses.
     host.parse::<IpAddr>().is_err() && stood_for.is_some_and(is_label)
 }
 
-/// One part of a name: what it is, and its value.
+/// One attribute of a distinguished name: its type OID and its value.
 pub(crate) struct Attribute<'a> {
     pub(crate) kind: &'a [u8],
     pub(crate) value: Element<'a>,
@@ -172,11 +172,12 @@ impl<'a> Attribute<'a> {
     }
 }
 
-/// How many attributes a name may have. Nobody's has half of that, and comparing long ones costs more than strangers may
-/// ask for.
+/// The maximum number of attributes in a name. Real names have fewer than half as many, and the
+/// limit bounds the comparison work that an unauthenticated peer can cause.
 const ATTRIBUTES_MAX: usize = 32;
 
-/// The parts of a name, from the general to the specific. Nearly all have one attribute.
+/// Parses a name into its relative distinguished names (RDNs), from the most general to the most
+/// specific. Nearly all RDNs have one attribute.
 pub(crate) fn parts(name: &[u8]) -> Result<Vec<Vec<Attribute<'_>>>, Malformed> {
     let mut attributes_left = ATTRIBUTES_MAX;
     Reader::new(name).each(|name| {
@@ -184,20 +185,20 @@ pub(crate) fn parts(name: &[u8]) -> Result<Vec<Vec<Attribute<'_>>>, Malformed> {
             attributes_left = attributes_left.checked_sub(1).ok_or(Malformed)?;
             Attribute::read(set)
         })?;
-        // There is no part without attributes.
+        // An RDN must not be empty.
         (!part.is_empty()).then_some(part).ok_or(Malformed)
     })
 }
 
-/// Whether two names are the same. Authorities write their own as another kind of string in what they sign, or with
-/// other capitals (RFC 5280, section 7.1).
+/// Returns true if two distinguished names match (RFC 5280, section 7.1). A CA may write its name
+/// with a different string type or case in the certificates that it signs.
 pub(crate) fn are_same(one: &[u8], other: &[u8]) -> bool {
     one == other
         || matches!((parts(one), parts(other)), (Ok(one), Ok(other))
             if one.len() == other.len() && begins_with(&one, &other))
 }
 
-/// Whether `begin` is where the name leads through.
+/// Returns true if `begin` is a prefix of `name`.
 pub(crate) fn begins_with(name: &[Vec<Attribute<'_>>], begin: &[Vec<Attribute<'_>>]) -> bool {
     let is_same = |one: &Vec<Attribute<'_>>, other: &Vec<Attribute<'_>>| {
         let has = |attribute: &Attribute<'_>| {
@@ -215,7 +216,8 @@ pub(crate) fn begins_with(name: &[Vec<Attribute<'_>>], begin: &[Vec<Attribute<'_
             .all(|(one, other)| is_same(one, other))
 }
 
-/// To compare by: without what does not count. Values that are no text are compared as they are.
+/// Normalizes the case and whitespace of a string for comparison. Other values are returned as raw
+/// bytes in `Err`.
 fn text(value: Element<'_>) -> Result<String, &[u8]> {
     const UTF8: u8 = 12;
     const PRINTABLE: u8 = 19;
@@ -237,7 +239,7 @@ mod tests {
     use crate::der::{element, tag};
 
     #[test]
-    fn names_are_the_same_in_other_capitals_unless_they_are_longer_than_anybodys() {
+    fn names_match_case_insensitively_up_to_the_attribute_limit() {
         let name = |text: &[u8], count: usize| {
             let text = element(0x0c, text);
             let attribute = element(
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_nothing_in_a_part_or_more_than_a_value_is_damaged() {
+    fn parts_rejects_empty_rdns_and_attributes_with_extra_values() {
         let name = |attribute: &[u8]| element(tag::SET, &element(tag::SEQUENCE, attribute));
         assert!(parts(&name(&[tag::OID, 1, 1, 0x0c, 1, b'a'])).is_ok());
         assert!(parts(&name(&[tag::OID, 1, 1, 0x0c, 1, b'a', 0x0c, 0])).is_err());
@@ -266,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_asterisk_stands_for_one_label_or_a_part_of_it() {
+    fn a_wildcard_matches_one_label_or_part_of_one() {
         for (name, host, is_for) in [
             ("zk1.example.com", "zk1.example.com", true),
             ("ZK1.Example.com", "zk1.example.com", true),

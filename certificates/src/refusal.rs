@@ -1,7 +1,8 @@
-//! Why a certificate is not believed, in words: which one it is, what is wrong with it, and what to do.
+//! Explains why a certificate was rejected: which certificate, what is wrong, and how to fix it.
 //!
-//! The TLS library's error, by which the other side is told, has room for the kind alone. So the words wait here, for
-//! whoever gets that error on the same thread: see [`take`].
+//! The TLS library's error, which determines the alert sent to the peer, carries only the kind of
+//! failure. The details are therefore kept in a thread-local for the code that receives that error:
+//! see [`take`].
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,15 +13,15 @@ use tokio_rustls::rustls::{self, CertificateError, OtherError};
 use crate::certificate::{Certificate, Purpose};
 use crate::subject::{dotted, printed};
 
-/// Why a certificate is not believed.
+/// Why a certificate was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Whose it is: the subject's name; empty if that cannot be read.
+    /// The subject's name, or empty if it cannot be parsed.
     pub subject: String,
-    /// Who has signed it.
+    /// The issuer's name.
     pub issuer: String,
     pub reason: Reason,
-    /// What would have it believed all the same, where that is up to the one who asks.
+    /// The setting that would make this certificate acceptable, if there is one.
     pub setting: Option<&'static str>,
 }
 
@@ -29,9 +30,9 @@ pub struct Refusal {
 #[non_exhaustive]
 pub enum Reason {
     Malformed,
-    /// There is no trusted certificate at the end of any path.
+    /// No certification path ends at a trusted certificate.
     UnknownIssuer,
-    /// There is a certificate with the issuer's name, and another key than signed.
+    /// A certificate with the issuer's name exists, but its key does not verify the signature.
     OtherIssuer,
     Expired {
         seconds: i64,
@@ -44,10 +45,10 @@ pub enum Reason {
         has: Vec<String>,
     },
     WrongPurpose(Purpose),
-    /// It has signed another without being an authority's.
+    /// The certificate signed another one but is not a CA certificate.
     NoAuthority,
     TooFarBelow,
-    /// The authority may not vouch for one of its names.
+    /// A CA's name constraints do not permit one of the certificate's names.
     OutsideOfConstraints {
         authority: String,
     },
@@ -55,19 +56,19 @@ pub enum Reason {
     NotUnderstood {
         extension: String,
     },
-    /// By SHA-1, or a short key.
+    /// The signature uses SHA-1 or a short key.
     WeakSignature,
     UnsupportedSignature {
         algorithm: String,
     },
     UnsupportedKey,
-    /// An authority above may sign for other purposes only.
+    /// The `extendedKeyUsage` of a CA in the chain excludes this purpose.
     AuthorityForOthers {
         authority: String,
     },
-    /// A revocation list has its serial number.
+    /// A revocation list contains the certificate's serial number.
     Revoked,
-    /// It has none of the `allowed` names of this `kind`.
+    /// The certificate has none of the `allowed` names of this `kind`.
     NotAllowed {
         kind: &'static str,
         allowed: Vec<String>,
@@ -93,7 +94,7 @@ impl Refusal {
         }
     }
 
-    /// For the library, which tells the other side. The words are kept for [`take`].
+    /// Converts to the TLS library's error, which alerts the peer. Stores the details for [`take`].
     pub(crate) fn into_error(self) -> rustls::Error {
         let error = match self.reason {
             Reason::Malformed => CertificateError::BadEncoding,
@@ -115,8 +116,8 @@ thread_local! {
     static LAST: RefCell<Option<Refusal>> = const { RefCell::new(None) };
 }
 
-/// The words for an error that the library has just returned, to be asked for on the same thread and without waiting in
-/// between. `None`: it is about something else.
+/// Returns the details of an error that the TLS library has just returned, or `None` if it is not a
+/// certificate error. Must be called on the same thread, with no `.await` in between.
 pub fn take(error: &rustls::Error) -> Option<Refusal> {
     match error {
         rustls::Error::InvalidCertificate(_) => LAST.take(),
@@ -237,12 +238,12 @@ impl Refusal {
     }
 }
 
-/// The number of an algorithm or an extension, for people to look up.
+/// Formats the OID of an algorithm or extension in dotted notation.
 pub(crate) fn number(identifier: &[u8]) -> String {
     dotted(identifier).unwrap_or_else(|| "unknown OID".to_owned())
 }
 
-/// As people count.
+/// Formats a duration in whole minutes, hours or days.
 pub fn duration(seconds: i64) -> String {
     let hours = seconds / 3600;
     match hours {

@@ -1,8 +1,9 @@
-//! Whom one side of a connection believes: the verifiers of what the other one shows.
+//! The trust store, and the verifiers for client and server certificates.
 //!
-//! A certificate that is itself in the trust store is believed, whatever else it says, and also when it has expired: it
-//! is the key that is trusted there, and ZooKeeper's servers go on with theirs. For all others there has to be a way to
-//! one of the store: see `path`. The proof of the key is checked each time, and so is the name where that is wanted.
+//! A certificate that is itself in the trust store is accepted regardless of its extensions, even
+//! after it has expired: the key is what is trusted, and ZooKeeper servers keep running with such
+//! certificates. Any other certificate needs a certification path to the store: see `path`. The
+//! handshake signature is always verified, and so is the host name if that check is enabled.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -26,16 +27,16 @@ use crate::path::{self, Rules};
 use crate::refusal::{Reason, Refusal};
 use crate::restrictions::Restrictions;
 
-/// How long the names of the issuers may be together: the list has to fit into a message with two bytes for its
-/// length, and clients that have one certificate need no list.
+/// The maximum total size of the issuer names sent to clients. The list must fit a 16-bit length
+/// field. A longer list is omitted, since clients with one certificate do not need it.
 const ISSUERS_BYTES_MAX: usize = 32 << 10;
 
-/// What becomes of certificates that Java believes although that is not safe: others can forge the signature, or the
-/// authority's own certificate forbids it.
+/// The policy for unsafe certificates that Java accepts: those with a forgeable signature, or that
+/// the CA's own certificate forbids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsafe {
     Believed,
-    /// `setting` has them believed. Refusals name it.
+    /// Reject them. Error messages name `setting` as the way to accept them.
     Refused {
         setting: &'static str,
     },
@@ -44,14 +45,14 @@ pub enum Unsafe {
 /// The certificates of a trust store.
 #[derive(Debug)]
 pub struct Trust {
-    /// Those that may sign others.
+    /// The CA certificates.
     authorities: Vec<CertificateDer<'static>>,
-    /// All, as they were in the store.
+    /// Every certificate in the store that could be parsed.
     certificates: HashSet<CertificateDer<'static>>,
-    /// Who signs the certificates that are believed: clients that have several show a fitting one.
+    /// The acceptable issuers. A client with several certificates uses this list to choose one.
     issuers: Vec<DistinguishedName>,
     not_safe: Unsafe,
-    /// How many could not be read.
+    /// The number of certificates that could not be parsed.
     left_out: usize,
     restrictions: Arc<Restrictions>,
     /// Every certificate counts as trusted.
@@ -59,7 +60,7 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Those that cannot be read are left out.
+    /// Builds a trust store, skipping certificates that cannot be parsed.
     pub fn new(
         certificates: impl IntoIterator<Item = CertificateDer<'static>>,
         not_safe: Unsafe,
@@ -114,21 +115,21 @@ impl Trust {
         }
     }
 
-    /// Whether nobody at all is believed.
+    /// Returns true if the store has no certificates.
     pub fn is_empty(&self) -> bool {
         self.certificates.is_empty()
     }
 
-    /// How many certificates could not be read.
+    /// Returns the number of certificates that could not be parsed.
     pub fn left_out(&self) -> usize {
         self.left_out
     }
 
-    /// Whether a certificate is believed, shown with `others`.
+    /// Verifies the certificate `shown`, using `others` as intermediates.
     ///
     /// # Errors
     ///
-    /// [`Refusal`]: why it is not.
+    /// [`Refusal`] with the reason if the certificate is rejected.
     pub fn check(
         &self,
         shown: &CertificateDer<'_>,
@@ -175,7 +176,8 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Ref
     Certificate::parse(certificate).map_err(|Malformed| Refusal::malformed())
 }
 
-/// The methods that [`ClientCertVerifier`] and [`ServerCertVerifier`] have in common: both sides prove their key in the same way.
+/// The methods shared by [`ClientCertVerifier`] and [`ServerCertVerifier`]: both sides prove
+/// possession of their key in the same way.
 macro_rules! handshake_signatures {
     () => {
         fn verify_tls12_signature(
@@ -227,15 +229,16 @@ fn verify_signature(
     }
 }
 
-/// For those that connect to a server.
+/// Verifies the certificates of incoming connections.
 #[derive(Debug)]
 pub struct Visitors {
     trust: Arc<Trust>,
     is_mandatory: bool,
-    /// What their certificate has to be for. Servers show each other the one that they have at their ports: it has to be
-    /// one for servers, so that no client gets in with its own. Authorities for the public sign no others anyway.
+    /// The purpose that the certificate must be valid for. Peers present their server certificates
+    /// to each other, and requiring that purpose keeps a client from joining with its own
+    /// certificate. Public CAs issue only server certificates anyway.
     purpose: Purpose,
-    /// A certificate for clients is accepted whatever `purpose` is.
+    /// Whether client certificates are accepted regardless of `purpose`.
     accepts_clients: bool,
 }
 
@@ -286,11 +289,11 @@ impl ClientCertVerifier for Visitors {
     handshake_signatures!();
 }
 
-/// For the servers that somebody connects to.
+/// Verifies server certificates on outgoing connections.
 #[derive(Debug)]
 pub struct Hosts {
     trust: Arc<Trust>,
-    /// The certificate has to be for the host that was asked for.
+    /// Whether the certificate must match the requested host name.
     checks_names: bool,
 }
 
