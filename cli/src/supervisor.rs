@@ -1,8 +1,10 @@
-//! Tells systemd how the server is: ready, reloading, stopping, and that it moves (`sd_notify(3)`).
+//! Notifies systemd of the server's state (ready, reloading, stopping) and sends watchdog
+//! keep-alives (`sd_notify(3)`).
 //!
-//! Where nobody has asked for it, by `NOTIFY_SOCKET` and `WATCHDOG_USEC`, nothing happens. A server that runs never
-//! waits for systemd: a thread sends, and waits while systemd's queue is full. What has changed meanwhile is told
-//! instead of what was, so systemd ends with how the server is.
+//! Notifications require `NOTIFY_SOCKET`, and keep-alives also require `WATCHDOG_USEC`. A running
+//! server never blocks on systemd: a separate thread sends the messages, and waits while systemd's
+//! queue is full. Newer states replace unsent ones, so systemd always ends up with the current
+//! state.
 
 use std::convert::Infallible;
 use std::ffi::OsStr;
@@ -21,24 +23,25 @@ use tokio::time::sleep;
 
 const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 const WATCHDOG_VARIABLE: &str = "WATCHDOG_USEC";
-/// For which process the watchdog is meant, if not for all of the unit.
+/// The process that the watchdog applies to. If unset, it applies to the whole unit.
 const WATCHDOG_PROCESS_VARIABLE: &str = "WATCHDOG_PID";
 
-/// Signs of life for each one that systemd waits for: one may be late.
+/// Keep-alives per watchdog interval, so that one may be late.
 const SIGNS_PER_INTERVAL: u32 = 3;
-/// How long to wait for a socket that is not there: systemd may just be replaced by a newer one.
+/// The retry delay while the socket is missing, as it may be during a systemd upgrade.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long a process that ends waits for its last message to be sent.
+/// How long an exiting process waits for its last message to be sent.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Keeps systemd from killing a server that waits for its peers, or copies their data.
 const START_EXTENSION: Duration = Duration::from_hours(7 * 24);
 
-/// `None` where nobody wants to know.
+/// `None` if `NOTIFY_SOCKET` is unset or unusable.
 static OUTBOX: OnceLock<Option<&'static Outbox>> = OnceLock::new();
-/// Before that, a reload must not be taken for the end of the start.
+/// Reloads are not reported until this is set, because their `READY=1` would signal the end of
+/// startup.
 static IS_READY: AtomicBool = AtomicBool::new(false);
 
-/// All that is in this server's own hands is done. `status` is what `systemctl status` shows.
+/// Reports that local startup is complete. `systemctl status` shows `status`.
 pub(crate) fn ready(status: &str) {
     IS_READY.store(true, Relaxed);
     tell(|unsent| {
@@ -47,7 +50,8 @@ pub(crate) fn ready(status: &str) {
     });
 }
 
-/// To be followed by [`reloaded`], or systemd takes it for a reload that hangs.
+/// Reports the start of a reload. Must be followed by [`reloaded`], or systemd considers the reload
+/// stuck.
 pub(crate) fn reloading() {
     if IS_READY.load(Relaxed) {
         let now = clock_gettime(ClockId::Monotonic);
@@ -76,7 +80,7 @@ pub(crate) fn stopping() {
     });
 }
 
-/// Waits until all is told: the thread that sends ends with the process.
+/// Waits for pending messages to be sent, because the sender thread ends with the process.
 pub(crate) fn flush() {
     if let Some(Some(outbox)) = OUTBOX.get() {
         let is_left = |unsent: &mut Unsent| *unsent != Unsent::default();
@@ -87,10 +91,10 @@ pub(crate) fn flush() {
     }
 }
 
-/// Reports that the server has done its own part, and waits for its peers.
+/// Reports that the server has finished its local startup and is waiting for its peers.
 ///
-/// Those may be started only once this one is ready, so it counts as ready. A member of etcd does not: its launchers
-/// write as soon as they are notified.
+/// The peers may be started only once this server is ready, so it reports readiness. An etcd member
+/// does not, because its launchers write as soon as they are notified.
 pub(crate) fn waiting(is_etcd: bool) {
     const STATUS: &str = "waiting for the other servers: see the log";
     match is_etcd {
@@ -99,8 +103,8 @@ pub(crate) fn waiting(is_etcd: bool) {
     }
 }
 
-/// Speaks for a server that is not there yet, and is [`waiting`] after `patience`. `None` is for a server that still reads
-/// its own data.
+/// Sends keep-alives during startup, and calls [`waiting`] after `patience`. Pass `None` while the
+/// server is still loading its own data.
 pub(crate) async fn starting(patience: Option<Duration>, is_etcd: bool) -> Infallible {
     let announce = async {
         if let Some(patience) = patience {
@@ -115,7 +119,7 @@ pub(crate) async fn starting(patience: Option<Duration>, is_etcd: bool) -> Infal
     }
 }
 
-/// Has systemd know that `server` moves, for as long as it does.
+/// Sends watchdog keep-alives for as long as `server` is responsive.
 pub(crate) async fn watch(server: &Server) -> Infallible {
     give_signs(|| server.moves()).await
 }
@@ -131,7 +135,8 @@ async fn give_signs<F: Future<Output = ()>>(moves: impl Fn() -> F) -> Infallible
     }
 }
 
-/// How long the server may be silent before it is killed and started again, if anybody watches.
+/// Returns the watchdog timeout, after which systemd restarts a silent server, if the watchdog is
+/// enabled for this process.
 fn watchdog_interval() -> Option<Duration> {
     let micros = std::env::var(WATCHDOG_VARIABLE).ok()?.parse().ok()?;
     let process = std::env::var(WATCHDOG_PROCESS_VARIABLE).ok();
@@ -139,23 +144,23 @@ fn watchdog_interval() -> Option<Duration> {
     (is_ours && micros > 0).then(|| Duration::from_micros(micros))
 }
 
-/// What systemd has yet to be told.
+/// The notifications that have not been sent yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Unsent {
-    /// It comes first, as a reload ends with the state behind it.
+    /// Sent first, because the state that follows it ends the reload.
     reloading: Option<String>,
     /// The status of a server that is not ready, and needs more time.
     waiting: Option<&'static str>,
     state: Option<&'static str>,
-    /// What people read beside the state.
+    /// The human-readable status that accompanies `state`.
     status: Option<String>,
     moves: bool,
-    /// The thread has taken a message out, and not come back for the next.
+    /// The sender thread has taken a message and has not finished sending it.
     is_sending: bool,
 }
 
 impl Unsent {
-    /// Takes the next message out.
+    /// Removes and returns the next message.
     fn next(&mut self) -> Option<String> {
         if let Some(reloading) = self.reloading.take() {
             return Some(reloading);
@@ -173,14 +178,15 @@ impl Unsent {
     }
 }
 
-/// Between the server and the thread that sends.
+/// State shared by the server and the sender thread.
 #[derive(Debug, Default)]
 struct Outbox {
     unsent: Mutex<Unsent>,
     changed: Condvar,
 }
 
-/// Has the thread tell what `change` adds, if anybody wants to know.
+/// Applies `change` to the pending notifications and wakes the sender thread, if notifications are
+/// enabled.
 fn tell(change: impl FnOnce(&mut Unsent)) {
     let outbox = OUTBOX.get_or_init(|| {
         let address = std::env::var_os(SOCKET_VARIABLE)?;
@@ -197,23 +203,23 @@ fn tell(change: impl FnOnce(&mut Unsent)) {
     }
 }
 
-/// Starts the thread. An address that begins with `@` is a name that no file has.
+/// Starts the sender thread. An address that begins with `@` is an abstract socket.
 fn begin(address: &[u8]) -> io::Result<&'static Outbox> {
     let address = match address {
         [b'@', name @ ..] => crate::platform::abstract_socket(name)?,
         path => SocketAddr::from_pathname(OsStr::from_bytes(path))?,
     };
     let socket = UnixDatagram::unbound()?;
-    // To tell at once whether anybody is there.
+    // Fail immediately if nothing listens on the socket.
     UnixDatagram::unbound()?.connect_addr(&address)?;
-    // It lives as long as the process.
+    // The outbox lives as long as the process.
     let outbox: &'static Outbox = Box::leak(Box::default());
     std::thread::Builder::new()
         .name("systemd".to_owned())
         .spawn(move || {
             loop {
                 let message = outbox.wait();
-                // It waits while the queue is full.
+                // Sending blocks while systemd's queue is full.
                 while let Err(error) = socket.send_to_addr(message.as_bytes(), &address) {
                     tracing::debug!(%error, message, "cannot notify systemd, retrying");
                     std::thread::sleep(RETRY);
@@ -244,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reload_is_told_before_the_state_that_ends_it() {
+    fn reloading_is_sent_before_the_state_that_ends_it() {
         let mut unsent = Unsent {
             state: Some("READY=1"),
             status: Some("serving clients".to_owned()),

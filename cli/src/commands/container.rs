@@ -1,8 +1,11 @@
-//! `quorate container`: a server with the folders and variables of ZooKeeper's usual container image.
+//! `quorate container`: runs a server with the directories and environment variables of the
+//! official ZooKeeper container image.
 //!
-//! There a script makes a `zoo.cfg` of `ZOO_SERVERS` and the like. Our image has no shell, so the binary
-//! understands them, and its errors name the variable. As there, a `zoo.cfg` that is mounted counts instead
-//! of them, and a `myid` in the data directory instead of `ZOO_MY_ID`. All that `quorate serve` takes counts more.
+//! In that image, a script generates `zoo.cfg` from `ZOO_SERVERS` and similar variables. Quorate's
+//! image has no shell, so the binary reads them itself, and its errors name the variable. As in
+//! ZooKeeper's image, a mounted `zoo.cfg` replaces the variables, and a `myid` in the data
+//! directory overrides `ZOO_MY_ID`. The options of `quorate serve` take precedence over all of
+//! these.
 
 use std::env;
 use std::fs::{self, DirEntry};
@@ -18,18 +21,18 @@ use super::maintenance::{self, Outcome};
 use super::serve::{self, Serve};
 use crate::{Exit, Failure, jvm_flags, logging};
 
-/// The folders of the image, and the variables that name others.
+/// The image's directories, each as the overriding variable and the default path.
 const CONF_DIR: (&str, &str) = ("ZOO_CONF_DIR", "/conf");
 const DATA_DIR: (&str, &str) = ("ZOO_DATA_DIR", "/data");
 const LOG_DIR: (&str, &str) = ("ZOO_DATA_LOG_DIR", "/datalog");
 
 const MY_ID: &str = "ZOO_MY_ID";
-/// The lines themselves, or `@` and the file that has them. That may change while the server runs: a volume of Kubernetes'
-/// does.
+/// Holds the server lines, or `@` followed by the path of a file that contains them. The file may
+/// change while the server runs, as Kubernetes volumes do.
 const SERVERS: &str = "ZOO_SERVERS";
 const EXTRA: &str = "ZOO_CFG_EXTRA";
 
-/// Variables that stand for one key each.
+/// Variables that each map to one configuration key.
 const KEYS: [(&str, &str); 9] = [
     ("ZOO_TICK_TIME", "tickTime"),
     ("ZOO_INIT_LIMIT", "initLimit"),
@@ -64,7 +67,7 @@ pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     if let Some(file) = variable(maintenance::VARIABLE) {
         match maintenance::wait(Path::new(&file), &loaded.0)? {
             Outcome::NotListed => {}
-            // The members, and where the log is, may have changed.
+            // The membership and the log's location may have changed.
             Outcome::Released => loaded = load(given)?,
             Outcome::Stopped => return Ok(Exit::Graceful),
         }
@@ -72,7 +75,8 @@ pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     serve::run_with(given, loaded)
 }
 
-/// As in ZooKeeper's image, `myid` counts. But the volume may be another server's.
+/// Warns if the container implies a different ID than the one in use. `myid` wins, as in
+/// ZooKeeper's image, but the volume may belong to another server.
 fn warn_about_other_id(my_id: &Path, is: u8) -> Result<(), Failure> {
     let says = match variable(MY_ID) {
         Some(_) => MY_ID,
@@ -88,13 +92,13 @@ fn warn_about_other_id(my_id: &Path, is: u8) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The configuration file, if one is named or mounted.
+/// Returns the configuration file, if one is given or mounted.
 fn file(given: &Serve) -> Option<PathBuf> {
     let mounted = || Some(folder(CONF_DIR).join("zoo.cfg")).filter(|file| file.exists());
     given.zoo_cfg.clone().or_else(mounted)
 }
 
-/// The configuration of this container's server. It writes nothing.
+/// Loads this container's configuration without writing any files.
 pub(super) fn load(given: &Serve) -> Result<(FullConfig, Vec<ConfigWarning>), Failure> {
     let file = file(given);
     warn_about_unknown();
@@ -115,7 +119,7 @@ pub(super) fn load(given: &Serve) -> Result<(FullConfig, Vec<ConfigWarning>), Fa
     };
     match own_id()? {
         Some(id) if !my_id.exists() => {
-            // Whatever else says so counts more.
+            // Insert first, so that any other source of the ID takes precedence.
             overrides.insert(
                 0,
                 setting("quorate.serverId", &id.to_string(), MY_ID.to_owned()),
@@ -136,7 +140,7 @@ fn refuse(error: &ConfigError) -> Failure {
     failure!(Usage: "{error}{hint}")
 }
 
-/// A variable that is set to something. Compose files leave some empty.
+/// Returns a variable's value unless it is empty. Compose files often leave variables empty.
 fn variable(name: &str) -> Option<String> {
     let value = env::var(name).ok()?;
     let value = value.trim();
@@ -155,7 +159,8 @@ fn setting(key: &'static str, value: &str, name: String) -> Override {
     }
 }
 
-/// What the variables say, in the order in which the image's `zoo.cfg` would.
+/// Converts the variables to settings, in the order of the `zoo.cfg` that ZooKeeper's image
+/// generates.
 fn settings() -> Result<Vec<Override>, Failure> {
     let data_dir = folder(DATA_DIR);
     let mut settings = vec![setting(
@@ -203,8 +208,8 @@ fn settings() -> Result<Vec<Override>, Failure> {
     Ok(settings)
 }
 
-/// Where a container listens unless `settings` say so: neither a probe nor a client would reach a loopback address in
-/// it.
+/// Returns wildcard listen addresses as defaults for `settings`. Neither probes nor clients can
+/// reach a loopback address inside a container.
 fn addresses(settings: &[Override]) -> Vec<Override> {
     let all = |key| setting(key, "0.0.0.0", Override::IMAGE_ADDRESS.to_owned());
     let has = |key: &str| {
@@ -225,7 +230,7 @@ fn addresses(settings: &[Override]) -> Vec<Override> {
     let is_for_tls = !has("clientPort")
         && (has_tls_only_line || (has("secureClientPort") && clients.is_empty()));
     let mut addresses = vec![all("admin.serverAddress")];
-    // It would count more than a server line.
+    // `clientPortAddress` would override the address in a server line.
     if !is_for_tls && !clients.iter().any(|client| client.contains(':')) {
         addresses.push(all("clientPortAddress"));
     }
@@ -257,7 +262,7 @@ fn key_for_log_dir(log_dir: &Path, data_dir: &Path, is_mounted: bool) -> Option<
         .then_some("quorate.zookeeperLogDir")
 }
 
-/// What is mounted where, as this process sees it.
+/// Returns this process's mount table.
 fn mounts() -> String {
     fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()
 }
@@ -269,8 +274,9 @@ fn has_zookeepers_log(folder: &Path) -> bool {
     fs::read_dir(subfolder(folder)).is_ok_and(|mut entries| entries.any(is_log))
 }
 
-/// Whether somebody has mounted a volume there. What a container gets by itself, as its image declares a volume, has
-/// nothing but a random number for a name, and is left behind with the container.
+/// Returns true if the user mounted a volume at `path`. Anonymous volumes, which are created
+/// because the image declares them, do not count: they have a random name and are abandoned with
+/// the container.
 fn is_mounted(path: &Path, mounts: &str) -> bool {
     const DIGITS: usize = 64;
     let is_random =
@@ -284,13 +290,13 @@ fn is_mounted(path: &Path, mounts: &str) -> bool {
     })
 }
 
-/// Whether the snapshots outlive the container, and the log does not.
+/// Returns true if the snapshots would outlive the container but the log would not.
 fn is_log_left_behind(config: &Config, mounts: &str) -> bool {
     let is_apart = config.log_dir != config.data_dir;
     is_apart && is_mounted(&config.data_dir, mounts) && !is_mounted(&config.log_dir, mounts)
 }
 
-/// Other images have variables of their own.
+/// Warns about unknown `ZOO_*` variables, which may be meant for a different image.
 fn warn_about_unknown() {
     let folders = [CONF_DIR, DATA_DIR, LOG_DIR].map(|(name, _)| name);
     let known = KEYS.map(|(name, _)| name);
@@ -309,7 +315,7 @@ fn warn_about_unknown() {
         ]
         .concat()
         .contains(&&*name);
-        // Kubernetes sets these where a service is called `zoo`.
+        // Kubernetes sets these variables if a service is named `zoo`.
         let is_of_a_service = name.contains("_SERVICE_") || name.starts_with("ZOO_PORT");
         if name.starts_with("ZOO_") && !is_known && !is_of_a_service {
             tracing::warn!("{name}: unknown variable, ignored: use {EXTRA} to set any zoo.cfg key");
@@ -329,8 +335,8 @@ fn warn_about_unused(file: &Path) {
     }
 }
 
-/// This server's number: from `ZOO_MY_ID`, or that of the line with this machine's name, as the pods of a
-/// set differ in nothing else.
+/// Returns this server's ID, from `ZOO_MY_ID` or from the server line with this host's name. The
+/// pods of a StatefulSet differ only in their host names.
 fn own_id() -> Result<Option<u8>, Failure> {
     if let Some(id) = variable(MY_ID) {
         return match id.parse::<u8>() {
@@ -352,7 +358,8 @@ fn own_id() -> Result<Option<u8>, Failure> {
     Ok(ours.next().filter(|_| ours.next().is_none()))
 }
 
-/// The lines that `ZOO_SERVERS` has or names. The configuration complains of a file that cannot be read.
+/// Returns the server lines in `ZOO_SERVERS` or in the file that it names. Loading the
+/// configuration reports an unreadable file.
 fn listed(servers: String) -> String {
     match servers.strip_prefix('@') {
         Some(file) => fs::read_to_string(file).unwrap_or_default(),
@@ -360,19 +367,19 @@ fn listed(servers: String) -> String {
     }
 }
 
-/// Whether a name, short or with a domain, can be this machine's.
+/// Returns true if `name`, short or fully qualified, can refer to the host `own`.
 fn is_host(name: &str, own: &str) -> bool {
     let first = |name: &str| name.split('.').next().unwrap_or_default().to_lowercase();
     let is_short = !name.contains('.') || !own.contains('.');
     !own.is_empty() && (name.eq_ignore_ascii_case(own) || is_short && first(name) == first(own))
 }
 
-/// Makes the folder for a server's data, where there is none: nobody else may look into it.
+/// Creates the data directory if it is missing, accessible only to its owner.
 pub(super) fn make_data_dir(path: &Path) -> io::Result<()> {
     quorate_server::internal::create_directories(path, 0o700)
 }
 
-/// A file that is there is whole.
+/// Writes `myid` atomically.
 fn write_my_id(path: &Path, id: u8) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         make_data_dir(folder)?;
@@ -396,13 +403,13 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_only_its_image_has_asked_for_is_nobodys() {
+    fn anonymous_volumes_do_not_count_as_mounted() {
         let volumes = "/var/lib/docker/volumes";
         for (source, place, expected) in [
             (format!("{volumes}/zoo1log/_data"), "/datalog", true),
             ("/srv/zookeeper/log".to_owned(), "/datalog", true),
             ("/".to_owned(), "/datalog", true),
-            // A container in another one, which has its volumes on one of its own.
+            // A nested container, whose volumes are inside an anonymous volume of the outer one.
             (
                 format!("{volumes}/{RANDOM}/_data/volumes/log/_data"),
                 "/datalog",
@@ -418,9 +425,9 @@ mod tests {
         }
     }
 
-    /// Folders that were mounted later, or are there once more, hide no log.
+    /// A volume that is mounted later, or mounted again, must not hide an existing log.
     #[test]
-    fn a_log_is_gone_on_with_where_it_is() {
+    fn an_existing_log_is_used_where_it_is() {
         let (data, log) = ("data", "log");
         let own = "0000000000000001.log";
         let (both, theirs) = (Some("dataLogDir"), Some("quorate.zookeeperLogDir"));
@@ -433,7 +440,7 @@ mod tests {
             (&[(own, log), ("version-2/log.1", data)], [both, both]),
             (&[("version-2/log.1", data)], [None, None]),
             (&[("version-2/log.1", log)], [theirs, both]),
-            // ZooKeeper's image has its log in the other folder.
+            // ZooKeeper's image keeps its log in the log directory.
             (&[("version-2/snapshot.0", data)], [theirs, both]),
         ] {
             let folder = tempfile::tempdir().expect("a folder");

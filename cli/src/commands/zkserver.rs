@@ -1,8 +1,9 @@
-//! `zkServer.sh` of Apache ZooKeeper, for the scripts that people have around it.
+//! A replacement for Apache ZooKeeper's `zkServer.sh`, so that existing scripts keep working.
 //!
-//! Arguments, variables, files, exit codes and the words that scripts look for are those of the original;
-//! what it says of the JVM and JMX is left out. The binary does this where it is called `zkServer.sh`, as in the image, and as
-//! `quorate zkserver` for the script of that name in the packages, which reads `java.env` before.
+//! Arguments, variables, files, exit codes and the messages that scripts match are the same as in
+//! the original. Output about the JVM and JMX is omitted. This code runs when the binary is invoked
+//! as `zkServer.sh`, as in the container image, or as `quorate zkserver`. The packages'
+//! `zkServer.sh` script calls the latter after reading `java.env`.
 
 mod pid_file;
 
@@ -29,18 +30,18 @@ use super::serve::Serve;
 use crate::print;
 use crate::{Exit, Failure, OrFail as _, jvm_flags, logging};
 
-/// As long as the original looks whether the server has stayed.
+/// How long `start` checks that the server stays up. The original script waits equally long.
 const START_LOOK: Duration = Duration::from_secs(1);
 /// How long `start` waits for a concurrent `start`, which takes about a second.
 const START_LOCK_LIMIT: Duration = Duration::from_secs(10);
-/// Closing a log takes no longer, unless a disk hangs.
+/// Enough time to close the log, unless a disk hangs.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Far more than `srvr` has to say.
+/// Far larger than any `srvr` response.
 const ANSWER_BYTES_MAX: u64 = 1 << 16;
 
-/// The name of the original.
+/// The name of ZooKeeper's script.
 pub(crate) const SCRIPT: &str = "zkServer.sh";
 /// The program name in the command line of a server that `start` has launched.
 const SERVER_NAME: &str = "quorate";
@@ -58,7 +59,7 @@ pub(crate) struct Zkserver {
     pub(crate) words: Vec<OsString>,
 }
 
-/// What the script does with these arguments.
+/// Runs the `zkServer.sh` command given by `words`.
 pub(crate) fn answer(mut words: Vec<OsString>) -> Result<Exit, Failure> {
     let mut folder = env::var_os("ZOOCFGDIR").map(PathBuf::from);
     if words.len() > 1 && words[0] == "--config" {
@@ -91,7 +92,7 @@ pub(crate) fn answer(mut words: Vec<OsString>) -> Result<Exit, Failure> {
                  print-cmd} [zoo.cfg]"
                     .to_owned(),
             );
-            // As the original.
+            // The original script also exits with 0 here.
             Ok(Exit::Graceful)
         }
     }
@@ -102,22 +103,22 @@ fn print(text: &str) {
     let _ = write!(output, "{text}").and_then(|()| output.flush());
 }
 
-/// Which server is meant.
+/// Identifies the server to act on.
 struct Place {
-    /// `None` in a container without one: its variables count.
+    /// `None` in a container without a `zoo.cfg`, where environment variables apply.
     zoo_cfg: Option<PathBuf>,
 }
 
 impl Place {
-    /// A file without a folder is one of `ZOOCFGDIR`. The packages' script always sets that, and the image
-    /// never does.
+    /// Locates the configuration file. A bare file name is relative to `ZOOCFGDIR`, which the
+    /// packages' script always sets and the container image never does.
     fn find(folder: Option<PathBuf>, file: Option<OsString>) -> Self {
         let is_container = folder.is_none();
         let folder = folder.unwrap_or_else(|| "/conf".into());
         let file = file.or_else(|| nonempty_variable("ZOOCFG"));
         let path = folder.join(file.clone().unwrap_or_else(|| "zoo.cfg".into()));
         let path = match &file {
-            // As it was written: relative to the working directory.
+            // A path with a directory is used as given, relative to the working directory.
             Some(file) if Path::new(file).components().count() > 1 => file.into(),
             _ => path,
         };
@@ -130,7 +131,7 @@ impl Place {
         }
     }
 
-    /// With these `quorate` runs the server.
+    /// Returns the `quorate` arguments that run the server.
     fn arguments(&self) -> Vec<OsString> {
         let mut arguments = vec!["container".into()];
         arguments.extend(self.zoo_cfg.as_ref().map(OsString::from));
@@ -191,7 +192,7 @@ impl Place {
             .map_err(|error| failure!(Other: "cannot start the server: {error}"))?;
         if let Err(error) = fs::write(&pid_file, server.id().to_string()) {
             say!(std: "FAILED TO WRITE PID");
-            // It would run where nobody finds it.
+            // Without a PID file, `stop` could not find the server.
             let _ = server.kill();
             let _ = server.wait();
             let pid_file = pid_file.display();
@@ -212,7 +213,7 @@ impl Place {
         Ok(Exit::Graceful)
     }
 
-    /// The server as a process that outlives this one and its terminal.
+    /// Builds the command for a server that outlives this process and its terminal.
     fn process(&self, output: &Path) -> Result<Process, Failure> {
         let fail = |error: io::Error| {
             let output = output.display();
@@ -290,7 +291,7 @@ impl Place {
         };
         let (answer, fault) = match answer {
             Ok(answer) => (answer, None),
-            // Not that nobody listens: that is what the words below say anyway.
+            // Skip OS errors such as a refused connection: the default message below covers them.
             Err(error) => (String::new(), error.get_ref().map(ToString::to_string)),
         };
         if let Some(mode) = answer.lines().find(|line| line.starts_with("Mode: ")) {
@@ -308,7 +309,7 @@ impl Place {
     }
 }
 
-/// Where this machine finds a port that is open on all addresses.
+/// Replaces a wildcard address with loopback.
 fn reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address.ip() {
@@ -319,8 +320,8 @@ fn reachable(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-/// What a server says of itself whose clients all speak TLS. That takes a certificate, unless the port for administrators
-/// is open.
+/// Queries the status of a server that accepts only TLS clients. Tries the admin port first,
+/// because the client port requires a certificate.
 fn ask_by_tls(config: &Config, address: SocketAddr) -> io::Result<String> {
     let answer = ask_as_administrator(config);
     match &config.tls.client {
@@ -332,7 +333,8 @@ fn ask_by_tls(config: &Config, address: SocketAddr) -> io::Result<String> {
     }
 }
 
-/// The server's own files, or those that `CLIENT_JVMFLAGS` names for the original's client.
+/// Returns the client's TLS settings: the stores that `CLIENT_JVMFLAGS` names for ZooKeeper's
+/// client, or else the server's own.
 fn as_client(mut settings: TlsSettings) -> TlsSettings {
     let flags = jvm_flags::properties("CLIENT_JVMFLAGS");
     let store = |name: &str| {
@@ -354,7 +356,7 @@ fn as_client(mut settings: TlsSettings) -> TlsSettings {
     settings
 }
 
-/// The mode, from the HTTP port.
+/// Queries the server's mode on the admin port.
 fn ask_as_administrator(config: &Config) -> io::Result<String> {
     let Some(address) = config.admin.address else {
         return Err(io::ErrorKind::Unsupported.into());
@@ -370,7 +372,7 @@ fn ask_as_administrator(config: &Config) -> io::Result<String> {
     })
 }
 
-/// What a server answers before it closes the connection.
+/// Sends `question` and reads until the server closes the connection.
 fn ask(address: SocketAddr, question: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, ANSWER_LIMIT)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT))?;
@@ -390,7 +392,8 @@ fn pid_file(config: &Config) -> PathBuf {
     named.unwrap_or_else(|| config.data_dir.join("zookeeper_server.pid"))
 }
 
-/// Files that root makes in another user's folder are closed to that user's server.
+/// Fails if root starts a server in another user's directory. That user's server could not open the
+/// files that root would create.
 fn refuse_as_root(config: &Config) -> Result<(), Failure> {
     let owner = fs::metadata(&config.data_dir).map_or(0, |found| found.uid());
     if geteuid().is_root() && owner != 0 {
@@ -400,7 +403,7 @@ fn refuse_as_root(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Where log lines and last words go.
+/// Returns the file that receives the server's log and fatal errors.
 fn output_file() -> Result<PathBuf, Failure> {
     let folder = env::var_os("ZOO_LOG_DIR").map_or_else(|| "/logs".into(), PathBuf::from);
     fs::create_dir_all(&folder).map_err(|error| {
@@ -426,7 +429,7 @@ fn lock_out_other_starts() -> Option<fs::File> {
     Some(file)
 }
 
-/// Why the server has ended.
+/// Returns the last fatal error in the server's output.
 fn last_words(output: &Path) -> Option<String> {
     let text = fs::read(output).ok()?;
     let text = String::from_utf8_lossy(&text);

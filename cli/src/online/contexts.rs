@@ -1,4 +1,4 @@
-//! Named contexts: where the servers are and who asks, in a file for people to write.
+//! Named contexts: server addresses and credentials in a user-edited file.
 //!
 //! ```toml
 //! current = "dev"
@@ -26,7 +26,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Failure;
 
-/// For `env` of an argument. A variable that is set to nothing counts as not set: compose files leave them so.
+/// Returns the value for an argument's `env` attribute. An empty variable counts as unset, because
+/// Compose files often leave variables empty.
 pub(super) fn unless_empty(variable: &'static str) -> Resettable<OsStr> {
     match env::var_os(variable) {
         Some(value) if value.is_empty() => Resettable::Reset,
@@ -85,12 +86,12 @@ pub(crate) struct Auth {
 
 #[derive(Debug, Default)]
 pub(super) struct File {
-    /// The one that counts where none is named.
+    /// The context to use if none is specified.
     pub(super) current: Option<String>,
     pub(super) contexts: BTreeMap<String, Context>,
 }
 
-/// By hand, as with `serde(flatten)` errors would not know their line.
+/// Implemented manually, because errors lose their line numbers with `serde(flatten)`.
 impl<'de> Deserialize<'de> for File {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct Entries;
@@ -142,7 +143,7 @@ pub(super) fn named_with(name: &str, server: Option<String>) -> Result<Context, 
     Err(failure!(Usage: "{}: no context named {name}: {known}", path.display()))
 }
 
-/// The one that counts where none is named, which may be none.
+/// Returns the file's current context, or an empty context if it sets none.
 pub(super) fn current() -> Result<Context, Failure> {
     match read()?.1.current {
         Some(name) => named(&name),
@@ -162,7 +163,8 @@ pub(super) fn read() -> Result<(PathBuf, File), Failure> {
     Ok((path, file))
 }
 
-/// What is wrong, and in which line, which is not shown: it may have a password.
+/// Describes a parse error with its line number. The line itself is omitted, because it may contain
+/// a password.
 fn fault(text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
     match before {
@@ -174,7 +176,7 @@ fn fault(text: &str, error: &toml::de::Error) -> String {
     }
 }
 
-/// A small file in whatever encoding an editor has saved it.
+/// Reads a small text file, in whichever encoding an editor saved it.
 pub(super) fn text_of(path: &Path) -> Result<String, Failure> {
     let bytes = fs::read(path).map_err(|error| unusable(path, &error))?;
     config::text(&bytes).map_err(|error| unusable(path, &error))
@@ -186,7 +188,7 @@ fn unusable(path: &Path, why: &dyn fmt::Display) -> Failure {
     failure!(Usage: "{}: {why}", path.display())
 }
 
-/// Where the file is, or would be.
+/// Returns the path of the contexts file, which may not exist.
 fn path() -> PathBuf {
     let set = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
     if let Some(path) = set(FILE_VARIABLE) {
@@ -197,7 +199,7 @@ fn path() -> PathBuf {
     folder.join("quorate/contexts.toml")
 }
 
-/// `~/` is the home folder, as in a shell.
+/// Expands a leading `~/` to the home directory.
 pub(super) fn expanded(path: &Path) -> PathBuf {
     match (path.strip_prefix("~"), env::var_os("HOME")) {
         (Ok(rest), Some(home)) => Path::new(&home).join(rest),
@@ -206,7 +208,7 @@ pub(super) fn expanded(path: &Path) -> PathBuf {
 }
 
 impl Context {
-    /// What this one does not say is as in the other.
+    /// Fills unset fields from `other`.
     pub(super) fn or(self, other: Self) -> Self {
         Self {
             server: self.server.or(other.server),
@@ -251,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_nobody_knows_is_named_with_its_line_and_not_its_value() {
+    fn parse_errors_report_the_line_number_without_leaking_secrets() {
         #[rustfmt::skip]
         let cases = [
             ("current = \"a\"\n\n[a]\nserver = \"a:1\"\n\n[b]\natuh = \"digest:me:secret\"\n", "line 7: ", "atuh"),

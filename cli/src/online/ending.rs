@@ -1,8 +1,9 @@
-//! The end of a command that is told to end, by a signal.
+//! Graceful termination of a command on a signal.
 //!
-//! A signal ends the process, which is right for whoever only looks. A command that holds something, or has done a
-//! part of something, asks here instead: it ends within [`PATIENCE`], gives back what it holds, and says how far it
-//! has come. A shell, which goes on or has a session to end, waits for such a command.
+//! By default a signal terminates the process, which suits read-only commands. A command that holds
+//! a resource or has done partial work handles the signal here instead: within [`PATIENCE`], it
+//! releases what it holds, reports its progress and exits. The interactive shell waits for such a
+//! command before it continues or closes its session.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -15,30 +16,31 @@ use rustix::process::Signal;
 use super::signals::{PATIENCE, Signals, ended_by};
 use crate::{Exit, Failure};
 
-/// How long the end of a session may take that nobody is in a hurry about.
+/// The timeout for closing a session when no signal was received.
 const CLOSE_LIMIT: Duration = Duration::from_secs(5);
-/// A server that answers at all does so in this time, also where the command has taken all of its own.
+/// The minimum timeout for closing a session, even if the command has used up its grace period. A
+/// responsive server needs no longer.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// Coordinates signal handling between the running command and its caller.
 #[derive(Debug, Default)]
 pub(crate) struct Ending {
-    /// How long the command at work is waited for; 0 if it does not look for signals.
+    /// How long to wait for the running command after a signal. 0 if it does not handle signals.
     patience_ms: AtomicU64,
     told_at: Mutex<Option<Instant>>,
-    /// There are ephemeral znodes of the session.
+    /// Whether the session owns ephemeral znodes.
     holds: AtomicBool,
 }
 
-/// Somebody wants an end.
+/// A signal interrupted the command.
 pub(super) struct Told<T> {
     pub(super) signal: Signal,
-    /// What the command has come to, if it looks for signals itself.
+    /// The command's result, if it handled the signal and finished in time.
     pub(super) done: Option<T>,
 }
 
 impl<T> Told<Result<T, Failure>> {
-    /// How the process ends, with what the command had to say.
+    /// Returns the signal's exit code together with the command's error message.
     pub(super) fn into_failure(self) -> Failure {
         let message = match self.done {
             Some(Err(failure)) => failure.message,
@@ -49,8 +51,8 @@ impl<T> Told<Result<T, Failure>> {
 }
 
 impl Ending {
-    /// Returns once the command is to end, with the exit code for that. From the first poll on, signals do not end the
-    /// process.
+    /// Waits for a termination signal and returns the matching exit code. Once this future has been
+    /// polled, signals no longer terminate the process.
     pub(crate) async fn told(&self) -> Exit {
         let patience_ms = u64::try_from(PATIENCE.as_millis()).unwrap_or(u64::MAX);
         self.patience_ms.store(patience_ms, Relaxed);
@@ -62,24 +64,24 @@ impl Ending {
         ended_by(signal)
     }
 
-    /// As [`Self::told`], but when there is hardly time left to say how far it has come.
+    /// Like [`Self::told`], but resolves only when just enough time is left to report progress.
     pub(crate) async fn told_for_long(&self) -> Exit {
         let exit = self.told().await;
         tokio::time::sleep(PATIENCE * 3 / 4).await;
         exit
     }
 
-    /// The command runs another, for which signals are.
+    /// Waits for the command without a limit, because it runs a child process that handles signals.
     pub(super) fn takes_its_time(&self) {
         self.patience_ms.store(u64::MAX, Relaxed);
     }
 
-    /// Somebody believes that an ephemeral znode goes with the command.
+    /// Records that the user expects an ephemeral znode to be deleted when the command exits.
     pub(super) fn holds(&self) {
         self.holds.store(true, Relaxed);
     }
 
-    /// Ends the session, as far as servers answer in time.
+    /// Closes the session, if a server responds in time.
     pub(super) async fn close(&self, client: Client) {
         let told_at = *self.told_at.lock();
         let limit = told_at.map_or(CLOSE_LIMIT, |at| {
@@ -94,14 +96,14 @@ impl Ending {
         }
     }
 
-    /// Runs a command of a shell until it has ended, or is told to.
+    /// Runs a command of the interactive shell until it finishes or a signal interrupts it.
     pub(super) async fn run<T>(
         &self,
         signals: &mut Signals,
         command: impl Future<Output = T>,
     ) -> Result<T, Told<T>> {
         self.patience_ms.store(0, Relaxed);
-        // An interrupted command is not the end of the shell.
+        // The shell outlives an interrupted command, so forget any earlier signal.
         *self.told_at.lock() = None;
         let mut command = pin!(command);
         let signal = tokio::select! {

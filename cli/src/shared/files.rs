@@ -1,4 +1,4 @@
-//! What the commands have in common that look at a server's files: how the folders are named, and JSON.
+//! Helpers for commands that work on a server's files: directory arguments and JSON output.
 
 use std::fs;
 use std::io::{self, Write};
@@ -55,7 +55,7 @@ impl Form {
     }
 }
 
-/// The folders of one server, and its configuration, if that was named.
+/// A server's directories, and its configuration if a file was given.
 pub(crate) struct Places {
     pub(crate) data: PathBuf,
     pub(crate) log: PathBuf,
@@ -86,7 +86,7 @@ impl Places {
         Ok(places)
     }
 
-    /// Which server's these folders are to be, as `myid` or the configuration says.
+    /// Returns the ID of the server that owns these directories, from the configuration or `myid`.
     pub(crate) fn server_id(&self) -> Option<u8> {
         match &self.config {
             Some(config) => Some(config.server_id),
@@ -97,7 +97,8 @@ impl Places {
         }
     }
 
-    /// How a new ensemble of this server alone begins here. What is damaged is left out.
+    /// Returns the parameters for bootstrapping a new ensemble with only this server. Corrupt data
+    /// is skipped.
     pub(crate) fn terms<'a>(
         &'a self,
         clock: &'a dyn Clock,
@@ -122,13 +123,13 @@ impl Places {
         }
     }
 
-    /// Keeps servers out, and lets others look.
+    /// Locks the directories against servers. Other readers are still allowed.
     pub(crate) fn lock(&self) -> Result<Folders, Failure> {
         self.check()?;
         Folders::lock(&self.data, &self.log).map_err(unusable)
     }
 
-    /// The folders of a server that may be running: see [`Folders::beside_a_server`].
+    /// Opens the directories of a server that may be running: see [`Folders::beside_a_server`].
     pub(crate) fn beside_a_server(&self) -> Result<Folders, Failure> {
         self.check()?;
         Folders::beside_a_server(&self.data, &self.log).map_err(unusable)
@@ -162,7 +163,7 @@ impl Places {
             dir.set_aside(SystemClock::new().wall_ms())
                 .map_err(unusable)?;
         } else if dir.identity().is_some() {
-            // `work` refuses it.
+            // `work` rejects a directory that already belongs to an ensemble.
             return work(&mut dir);
         }
         let had_log = DataDir::has_log(&self.log);
@@ -184,9 +185,10 @@ impl Places {
         done
     }
 
-    /// Takes the folders to begin a new ensemble there, and makes them where there are none.
+    /// Opens the directories for bootstrapping a new ensemble, and creates them if necessary.
     fn open_to_fill(&self) -> Result<DataDir, Failure> {
-        // A server would look for its data where the configuration says, and find nothing.
+        // Do not mistake a mistyped configuration path for a new directory: the server would look
+        // in the configured directory and find no data.
         if self.config.is_none() && is_missing_file(&self.data) {
             let path = self.data.display();
             bail!(Usage: "{path} does not exist{}; to create a data directory with that name, write {path}/",
@@ -195,7 +197,7 @@ impl Places {
         DataDir::open(&self.data, &self.log).map_err(unusable)
     }
 
-    /// Refuses folders that are not there.
+    /// Fails if either directory does not exist.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         for folder in [&self.data, &self.log] {
             if !folder.exists() {
@@ -207,8 +209,9 @@ impl Places {
     }
 }
 
-/// Whether somebody has most likely meant a configuration file, and there is none: by its ending, with a slip in it or
-/// not, or as one beside it is called nearly so. Folders have all other endings, those of host names too.
+/// Returns true if `path` probably means a configuration file that does not exist: its extension
+/// resembles that of one, or a `.cfg` file beside it has a similar name. Any other suffix, such as
+/// that of a host name, indicates a directory.
 fn is_missing_file(path: &Path) -> bool {
     let is_folder = path.exists() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
     let endings = ["cfg", "conf", "properties"].map(str::to_owned);
@@ -216,7 +219,7 @@ fn is_missing_file(path: &Path) -> bool {
     !is_folder && (nearest(&ending, endings).is_some() || !meant(path).is_empty())
 }
 
-/// The configuration file that a slip of the finger may have made this path, as a question.
+/// Returns a "did you mean" hint if a `.cfg` file with a similar name exists.
 fn meant(path: &Path) -> String {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
@@ -231,7 +234,7 @@ fn meant(path: &Path) -> String {
     })
 }
 
-/// The folders cannot be looked at, or do not hold what they must.
+/// Converts a storage error to a failure, and adds advice for permission errors.
 pub(crate) fn unusable(error: StorageError) -> Failure {
     let advice = match &error {
         StorageError::Io { path, source, .. }
@@ -254,7 +257,8 @@ pub(crate) fn unusable(error: StorageError) -> Failure {
     }
 }
 
-/// Whom a file belongs to that this user may not use, and how to be that user: nothing is wrong with the server.
+/// Returns advice to run as the file's owner, if that is another user. In that case nothing is
+/// wrong with the server.
 fn as_owner(path: &Path) -> Option<String> {
     let found = path.ancestors().find_map(|path| fs::metadata(path).ok())?;
     let owner = found.uid();
@@ -270,8 +274,8 @@ fn as_owner(path: &Path) -> Option<String> {
     })
 }
 
-/// Prints a value as JSON. Beside each ensemble's id, which many tools would round, is its name as all other
-/// lines have it.
+/// Prints a value as JSON. Many tools would round the numeric ensemble ID, so its hexadecimal form,
+/// which all other output uses, is added as `ensemble`.
 pub(crate) fn print_json(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
     let mut value = serde_json::to_value(value)?;
     name_ensembles(&mut value);
@@ -292,20 +296,21 @@ fn name_ensembles(value: &mut Value) {
     }
 }
 
-/// Refuses to give away data that ZooKeeper has gone on from, as they would be taken for the present ones. They
-/// end with `last`, if that is known.
+/// Fails if ZooKeeper has since written newer data, so that stale data is not exported as current.
+/// `last` is the data's last zxid, if known.
 pub(crate) fn refuse_old(places: &Places, last: Option<Zxid>) -> Result<(), Failure> {
     refuse_old_unless(places, last, "")
 }
 
-/// As [`refuse_old`], where somebody may want just those: `unless` says how.
+/// Like [`refuse_old`], but appends `unless` to the error to explain how to get the stale data
+/// anyway.
 pub(crate) fn refuse_old_unless(
     places: &Places,
     last: Option<Zxid>,
     unless: &str,
 ) -> Result<(), Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::new(Exit::DataDirectory, error);
-    // A server with this configuration would go on with them, too.
+    // A server with this configuration would also use this data.
     let config = places.config.as_ref();
     if config.is_some_and(|config| config.ignore_zookeeper_data) {
         return Ok(());
@@ -322,7 +327,8 @@ pub(crate) fn refuse_old_unless(
     }
 }
 
-/// Notes that these folders have data now that an operator has chosen, whatever ZooKeeper has left there.
+/// Records that an operator chose the data in these directories, so that files left by ZooKeeper
+/// are ignored.
 pub(crate) fn ignore_zookeeper(places: &Places) -> Result<(), Failure> {
     let ignored = takeover::ignore(&places.data, &places.log);
     ignored.or_fail(Exit::DataDirectory)
@@ -336,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_may_not_read_a_servers_files_is_told_as_whom_to_do_it() {
+    fn a_permission_error_suggests_running_as_the_owner() {
         let folder = tempfile::tempdir().expect("a folder");
         let theirs = match geteuid().is_root() {
             true => {

@@ -1,8 +1,8 @@
-//! A tree as lines: one znode each, as JSON, in the order of their paths.
+//! The tree export format: one JSON line per znode, in path order.
 //!
-//! People read them, and compare two with `diff`. The first line names the format and its version. What
-//! is the same for most znodes is left out. A parent comes before its children, and all below a znode
-//! before its next sibling.
+//! The format is meant to be read by people and compared with `diff`. The first line identifies the
+//! format and its version. Fields that have their usual value are omitted. A parent precedes its
+//! children, and a znode's descendants precede its next sibling.
 
 use std::fmt;
 use std::io::{self, BufRead, Read, Write};
@@ -18,7 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The newest version that this program reads, and the one it writes.
 const VERSION: u32 = 1;
-/// The longest line that is read: the largest request, in base64, with room for an ACL.
+/// The maximum line length: the largest request in base64, plus space for an ACL.
 const LINE_BYTES_MAX: u64 = 2 << 30;
 const LETTERS: [(char, Perms); 5] = [
     ('c', Perms::CREATE),
@@ -32,9 +32,9 @@ const LETTERS: [(char, Perms); 5] = [
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) quorate_tree: u32,
-    /// What the lines begin with.
+    /// The root of the exported subtree.
     pub(crate) path: String,
-    /// The last write.
+    /// The zxid of the last write.
     pub(crate) zxid: Hex,
     /// The path on the last line, by which a truncated file is recognized. Earlier releases neither write nor check it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,14 +46,14 @@ pub(crate) struct Header {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Line {
     pub(crate) path: String,
-    /// Its data, if they are text. Neither this nor `base64`: it has none.
+    /// The data, if it is text. If `base64` is absent too, the data is null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     text: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     base64: Option<String>,
-    /// `world:anyone:cdrwa`, as `zkCli.sh` has it.
+    /// Entries in `zkCli.sh` syntax, such as `world:anyone:cdrwa`.
     pub(crate) acl: Vec<String>,
-    /// The session that it ends with.
+    /// The session that owns an ephemeral znode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ephemeral_owner: Option<Hex>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,11 +61,11 @@ pub(crate) struct Line {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<i64>,
     version: i32,
-    /// For people: it follows from `children_created` and the children that there are.
+    /// Informational only: derived from `children_created` and the current children.
     #[serde(default)]
     cversion: i32,
     aversion: i32,
-    /// How many children it ever had: sequential ones are numbered by it.
+    /// The number of children ever created, which numbers sequential znodes.
     pub(crate) children_created: u64,
     ctime: i64,
     mtime: i64,
@@ -74,7 +74,7 @@ pub(crate) struct Line {
     pzxid: Hex,
 }
 
-/// A zxid or a session, written as other programs show it.
+/// A zxid or session ID, written in hexadecimal as other tools show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hex(pub(crate) i64);
 
@@ -104,13 +104,13 @@ impl<'de> Deserialize<'de> for Hex {
 /// 31 December 9999, the last day that RFC 3339 can name, in milliseconds.
 pub(crate) const LAST_MS: i64 = 253_402_300_799_999;
 
-/// Milliseconds since 1970 as a time that can be written.
+/// Converts milliseconds since 1970 to a time, if it is in the range that can be formatted.
 pub(crate) fn time(ms: i64) -> Option<SystemTime> {
     let ms = u64::try_from(ms).ok().filter(|_| ms <= LAST_MS)?;
     Some(UNIX_EPOCH + Duration::from_millis(ms))
 }
 
-/// Why lines cannot be taken.
+/// Why an export cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LineError {
     #[error("{0}")]
@@ -132,7 +132,7 @@ pub(crate) enum LineError {
     Zxid { zxid: Zxid },
 }
 
-/// Writes the znode at `top` and all below it. Returns how many there were.
+/// Writes the subtree at `top`. Returns the number of znodes.
 pub(crate) fn write(
     state: &StateView,
     last: Zxid,
@@ -198,7 +198,7 @@ impl Line {
         }
     }
 
-    /// Its data.
+    /// Decodes the znode's data.
     pub(crate) fn data(&self) -> Result<Option<Vec<u8>>, String> {
         match (&self.text, &self.base64) {
             (Some(_), Some(_)) => Err("both text and base64 are set: keep only one".to_owned()),
@@ -211,7 +211,7 @@ impl Line {
         }
     }
 
-    /// The entries of an ACL.
+    /// Parses the entries of an ACL, which must not be empty.
     pub(crate) fn parse_acls(entries: &[String]) -> Result<Vec<Acl>, String> {
         match entries.is_empty() {
             true => {
@@ -221,7 +221,7 @@ impl Line {
         }
     }
 
-    /// How it may end.
+    /// Returns whether the znode is persistent, ephemeral, a container or has a TTL.
     pub(crate) fn kind(&self) -> Result<ZnodeKind, String> {
         match (self.ephemeral_owner, self.container, self.ttl_ms) {
             (None, None | Some(false), None) => Ok(ZnodeKind::Persistent),
@@ -234,7 +234,7 @@ impl Line {
         }
     }
 
-    /// All that is stored of it, with its `data` and the number of its `acl`.
+    /// Builds the stored znode from this line, its decoded `data` and its `acl` ID.
     pub(crate) fn stored<'a>(
         &self,
         data: Option<&'a [u8]>,
@@ -257,17 +257,17 @@ impl Line {
     }
 }
 
-/// The lines of a file, one after the other.
+/// Reads an export line by line.
 pub(crate) struct Reader<R> {
     input: R,
     header: Header,
-    /// Of the line that was read last.
+    /// The number of the line that was read last.
     number: u64,
     text: String,
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the first line.
+    /// Reads and validates the header.
     pub(crate) fn new(input: R) -> Result<Self, LineError> {
         let header = Header {
             quorate_tree: 0,
@@ -298,7 +298,7 @@ impl<R: BufRead> Reader<R> {
         &self.header
     }
 
-    /// The next znode, with the number of its line.
+    /// Returns the next znode and its line number.
     pub(crate) fn next(&mut self) -> Result<Option<(u64, Line)>, LineError> {
         loop {
             if !self.read_line()? {
@@ -317,7 +317,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Reads on to the end, and fails only if the file is truncated.
+    /// Reads the remaining lines, and fails only if the file is truncated.
     pub(crate) fn check_end(mut self) -> Result<(), LineError> {
         while self.header.last.is_some() {
             match self.next() {
@@ -329,7 +329,7 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
-    /// The error if the input ends here.
+    /// Returns the error to report if the input ends here.
     fn truncation(&self) -> Option<LineError> {
         let last = self.header.last.as_ref()?.escape_debug().to_string();
         Some(LineError::Truncated { last })
@@ -359,11 +359,11 @@ pub(crate) fn bad(line: u64, what: impl Into<String>) -> LineError {
     }
 }
 
-/// `world:anyone:cdrwa`
+/// Formats an ACL entry, such as `world:anyone:cdrwa`.
 pub(crate) fn acl_text(acl: &Acl) -> String {
     let known = LETTERS.iter().fold(0, |known, (_, perm)| known | perm.0);
     let Id { scheme, id } = acl.id();
-    // Clients may send any number, and it is kept.
+    // Clients may send any permission bits, and the export must preserve them.
     if acl.perms.0 & !known != 0 || acl.perms.0 == 0 {
         return format!("{scheme}:{id}:{}", acl.perms.0);
     }
@@ -374,7 +374,7 @@ pub(crate) fn acl_text(acl: &Acl) -> String {
     format!("{scheme}:{id}:{letters}")
 }
 
-/// The same of an entry as clients have it.
+/// Like `acl_text`, for an entry in the wire format.
 pub(crate) fn entry_text(entry: &AclEntry) -> String {
     let (scheme, id) = (entry.scheme.clone(), entry.id.clone());
     let id = Id::new(scheme.unwrap_or_default(), id.unwrap_or_default());
@@ -403,7 +403,7 @@ pub(crate) fn parse_acl(text: &str) -> Result<Acl, String> {
     };
     match Acl::new(perms, scheme, id) {
         Ok(acl) => Ok(acl),
-        // Another server may know it, and grants by it.
+        // Another server may support this scheme and grant access with it.
         Err(InvalidAcl::UnknownScheme) => Ok(Acl::accepted_elsewhere(perms, Id::new(scheme, id))),
         Err(error) => Err(format!("\"{}\": {error}", text.escape_debug())),
     }

@@ -1,7 +1,7 @@
-//! A subtree, znode by znode in the order of the paths, with many reads under way.
+//! Walks a subtree in path order, with many reads in flight.
 //!
-//! A client's answers come in the order of its requests, so the next answer is always that of the oldest one. What is
-//! read ahead is bounded; of what is still to be read there are only the paths, a page of them for each parent.
+//! Responses arrive in request order, so the next response always belongs to the oldest request.
+//! Read-ahead is bounded. For unread znodes only the paths are kept, one page per parent.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,29 +13,29 @@ use quorate_client::{Stat, Zxid};
 use crate::online::throttle::Wait;
 use crate::online::verb::*;
 
-/// Requests under way.
+/// The maximum number of requests in flight.
 const UNDER_WAY: usize = 512;
-/// Znodes that were read before it was their turn.
+/// The maximum number of znodes that are read ahead.
 const AHEAD: usize = 4 * UNDER_WAY;
-/// The ensemble's own, at the root of the tree.
+/// The ensemble's system znode.
 const SYSTEM: &str = "/zookeeper";
 
-/// Behind a child's path it stands for the children after that one: it sorts after all below the child, and before
-/// its next sibling, as no name has it.
+/// Appended to a child's path to represent the remaining siblings. No name can contain this
+/// character, so the result sorts after the child's descendants and before its next sibling.
 const REST: char = '\u{1}';
 
-/// A znode, as it was when it was read.
+/// A znode at the time it was read.
 #[derive(Clone, Debug)]
 pub(in super::super) struct Znode {
     pub(in super::super) path: Arc<str>,
-    /// How far below the top.
+    /// The depth below the root of the walk.
     pub(in super::super) depth: usize,
     pub(in super::super) stat: Stat,
-    /// Its ACL keeps us from reading it, and the stat is not known.
+    /// The ACL denied the read, so `stat` is unknown.
     pub(in super::super) denied: bool,
-    /// Its parent's last child.
+    /// Whether this is its parent's last child.
     pub(in super::super) is_last: bool,
-    /// Children that the walk leaves out.
+    /// The number of children that the walk omits.
     pub(in super::super) left_out: usize,
 }
 
@@ -57,7 +57,7 @@ impl Znode {
     }
 }
 
-/// Behind the last slash; of the root the slash.
+/// Returns the last component of `path`, or `/` for the root.
 pub(in super::super) fn name(path: &str) -> &str {
     match path.rsplit_once('/') {
         Some((_, name)) if !name.is_empty() => name,
@@ -65,7 +65,7 @@ pub(in super::super) fn name(path: &str) -> &str {
     }
 }
 
-/// The path of what is at `relative` below `top`; nothing stands for `top` itself.
+/// Joins `top` and `relative`. An empty `relative` yields `top`.
 pub(crate) fn below(top: &str, relative: &str) -> String {
     match (top, relative) {
         (top, "") => top.to_owned(),
@@ -74,7 +74,7 @@ pub(crate) fn below(top: &str, relative: &str) -> String {
     }
 }
 
-/// What leads from `top` to `path`; `None` if it does not.
+/// Returns `path` relative to `top`, or `None` if it is outside that subtree.
 pub(crate) fn relative<'a>(top: &str, path: &'a str) -> Option<&'a str> {
     let rest = path.strip_prefix(top.trim_end_matches('/'))?;
     match rest.is_empty() {
@@ -83,26 +83,27 @@ pub(crate) fn relative<'a>(top: &str, path: &'a str) -> Option<&'a str> {
     }
 }
 
-/// Whether what this client calls `path` is `/zookeeper`, or below it.
+/// Returns true if `path`, after applying the client's chroot, is `/zookeeper` or below it.
 pub(crate) fn is_system(client: &Client, path: &str) -> bool {
     relative(SYSTEM, &client.chroot().absolute(path)).is_some()
 }
 
-/// As a walk meets them: a parent before its children, and all below a znode before its next sibling.
+/// Compares paths in walk order: a parent precedes its children, and a znode's descendants precede
+/// its next sibling.
 pub(in super::super) fn in_order(a: &str, b: &str) -> Ordering {
-    // No path has a NUL.
+    // Paths cannot contain NUL.
     let key = |byte: u8| if byte == b'/' { 0 } else { byte };
     a.bytes().map(key).cmp(b.bytes().map(key))
 }
 
-/// A path whose turn has not come, in the order of [`in_order`].
+/// A path that the walk has yet to return, ordered by [`in_order`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
-    /// The path with NULs for its slashes, so that text sorts as paths do.
+    /// The path with slashes replaced by NULs, so that string order equals walk order.
     key: Arc<str>,
     depth: usize,
     is_last: bool,
-    /// If it stands for the rest of a znode's children: how many are before them.
+    /// For an entry that represents a znode's remaining children, the number already listed.
     listed: usize,
 }
 
@@ -116,7 +117,7 @@ impl Place {
         }
     }
 
-    /// The znode, and the child after which its list goes on.
+    /// Returns the znode's path and the child after which its listing continues.
     fn path_and_after(&self) -> (String, String) {
         let path = self.key.replace('\0', "/");
         match path
@@ -133,13 +134,13 @@ impl Place {
 
 enum Request {
     Page(Sent<Page>),
-    /// All at once, from servers that have no pages.
+    /// All children in one response, for servers without pagination.
     Children(Sent<(Vec<String>, Stat)>),
     /// Only the stat.
     Exists(Sent<Option<Stat>>),
 }
 
-/// See the module.
+/// A pre-order traversal of a subtree, with pipelined reads.
 pub(in super::super) struct Walk {
     client: Client,
     depth_max: usize,
@@ -153,7 +154,7 @@ pub(in super::super) struct Walk {
     wait: Option<Wait>,
     unsent: BTreeSet<Place>,
     sent: VecDeque<(Place, Request)>,
-    /// In the order of their paths; `None` until it is read.
+    /// Requested znodes in path order. The value is `None` until the response arrives.
     waiting: BTreeMap<Place, Option<Znode>>,
 }
 
@@ -174,25 +175,25 @@ impl Walk {
         }
     }
 
-    /// No further below the top than this.
+    /// Limits the depth below the root of the walk.
     pub(in super::super) fn depth(mut self, depth: Option<usize>) -> Self {
         self.depth_max = depth.unwrap_or(usize::MAX);
         self
     }
 
-    /// Of each znode only so many children.
+    /// Limits the number of children visited per znode.
     pub(in super::super) fn children_max(mut self, children: usize) -> Self {
         self.children_max = children;
         self
     }
 
-    /// Leaves out what was created after this write.
+    /// Skips znodes created after `zxid`.
     pub(in super::super) fn born_by(mut self, zxid: Zxid) -> Self {
         self.born_by = Some(zxid);
         self
     }
 
-    /// Leaves out what is the ensemble's own.
+    /// Skips `/zookeeper`.
     pub(in super::super) fn without_system(mut self) -> Self {
         self.leaves_system_out = self.client.chroot().is_root();
         self
@@ -208,8 +209,8 @@ impl Walk {
         self.wait.is_some()
     }
 
-    /// The next znode; `None` after the last. One that vanishes meanwhile is left out.
-    /// Fails if there is no znode at the top, or the connection is lost.
+    /// Returns the next znode, or `None` after the last. Znodes deleted during the walk are
+    /// skipped. Fails if the root of the walk does not exist or the connection is lost.
     pub(in super::super) async fn next(&mut self) -> Result<Option<Znode>, Error> {
         loop {
             if let Some(znode) = self.ready() {
@@ -228,7 +229,7 @@ impl Walk {
         }
     }
 
-    /// The first of all, if it is read.
+    /// Removes and returns the next znode in order, if it has been read.
     fn ready(&mut self) -> Option<Znode> {
         let first = self.waiting.first_entry()?;
         let is_first = self.unsent.first().is_none_or(|next| next > first.key());
@@ -238,7 +239,8 @@ impl Walk {
         }
     }
 
-    /// What comes next is always read, or nothing would go on.
+    /// Returns true if another read may be sent. The next znode in order is exempt from the
+    /// read-ahead limit, or the walk would stall.
     fn may_send(&self) -> bool {
         let first = self.waiting.first_key_value();
         self.waiting.len() < AHEAD
@@ -247,7 +249,7 @@ impl Walk {
 
     fn send(&mut self, place: Place) {
         let (path, after) = place.path_and_after();
-        // That there is nothing at the top has to be noticed.
+        // `exists` is not used for the root of the walk, because a missing root must be an error.
         let request = if place.depth > 0 && place.depth >= self.depth_max {
             Request::Exists(self.client.exists(&path).send())
         } else if self.has_pages {
@@ -289,7 +291,7 @@ impl Walk {
                 return Ok(());
             }
             Err(error) if error.is(Reason::NoNode) && (place.depth > 0 || is_rest) => (None, false),
-            // Its parent has named it: it is there.
+            // The znode exists: its parent listed it.
             Err(error) if error.is(Reason::NoAuth) && !is_rest => (Some(Default::default()), true),
             Err(error) => return Err(error),
         };
@@ -314,7 +316,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Returns how many of all the parent's children are left out.
+    /// Queues a page of children, and returns how many of all the parent's children are omitted.
     fn add_children(
         &mut self,
         parent: &Place,
@@ -356,14 +358,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subtree_comes_before_the_next_sibling_whatever_its_name_begins_with() {
+    fn descendants_sort_before_the_next_sibling() {
         let mut paths = ["/a-b", "/a/b", "/a", "/", "/a!", "/a/b/c", "/b"];
         paths.sort_by(|a, b| in_order(a, b));
         assert_eq!(paths, ["/", "/a", "/a/b", "/a/b/c", "/a!", "/a-b", "/b"]);
     }
 
     #[test]
-    fn a_path_is_taken_apart_and_put_together() {
+    fn relative_and_below_are_inverses() {
         for (top, path, between) in [
             ("/", "/", Some("")),
             ("/", "/a/b", Some("a/b")),

@@ -1,4 +1,4 @@
-//! `quorate health`
+//! `quorate health`: checks availability and fault tolerance.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,16 +14,17 @@ use super::words::{Said, State};
 use super::{digests, lag};
 use crate::online::verb::*;
 
-/// Deleted by the probe. There is none: ids of sessions are never used twice.
+/// The prefix of the path that the probe deletes. The znode does not exist: the path ends with the
+/// session ID, which is never reused.
 const PROBE: &str = "/quorate-health-";
-/// How often, and for how long, a server is asked that has not yet what the leader had.
+/// How many times, and at what interval, a server that lags behind the leader is polled.
 const CATCH_UP_ROUNDS: u32 = 8;
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
 const NOBODY_SERVES: &str = "no server is serving clients";
 const ONLY_DRAINED: &str = "every server that responded is drained: add the other servers to --server, or run `quorate undrain`";
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
-/// Of the descriptors that a server may have open.
+/// The fraction of a server's file descriptor limit above which a note is reported.
 const DESCRIPTORS_SHARE_MAX: f64 = 0.9;
 
 /// Check that the ensemble serves reads and writes, and report its fault tolerance
@@ -54,15 +55,14 @@ struct Verdict {
     healthy: bool,
     serves: bool,
     leader: Option<u64>,
-    /// Servers that vote.
     voters: usize,
     voters_up: usize,
-    /// So many more may fail. `None` if it is unknown whether the others are up.
+    /// How many more voters may fail. `None` if the state of some servers is unknown.
     may_fail: Option<usize>,
     write_ms: Option<f64>,
-    /// Why it is not healthy.
+    /// The reasons why the ensemble is unhealthy.
     problems: Vec<String>,
-    /// What else should be looked at.
+    /// Observations that need attention but do not affect the verdict.
     notes: Vec<String>,
     /// The disks, links and servers that the ensemble itself blames. Each is also among the problems or notes.
     findings: Vec<Finding>,
@@ -73,7 +73,7 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
     let limit = cli.options.timeout;
     let deadline = Instant::now() + limit;
     let mut health = Verdict::default();
-    // A server that is silent must leave time to ask the others for a write.
+    // An unresponsive server must leave time for the write probe on its peers.
     let survey = survey_within(cli, WORDS, limit / 2);
     let Ok(survey) = timeout_at(deadline, survey).await else {
         health.problems.push(format!(
@@ -154,7 +154,7 @@ pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
             health.serves = true;
             health.write_ms = Some(round_ms(took));
         }
-        // It was granted a session, which a majority takes like a write.
+        // A session was opened, which requires a quorum just as a write does.
         Err(failure) if failure.exit == Exit::Denied => {
             health.serves = true;
             health.notes.push(format!(
@@ -229,7 +229,7 @@ fn print(cli: &Cli, health: &Verdict) -> Result<(), Failure> {
     })
 }
 
-/// What people call a server.
+/// Returns a server's display name.
 pub(super) fn name(server: &Server) -> String {
     match server.id {
         Some(id) if id != 0 => format!("server {id} ({})", server.address),
@@ -257,7 +257,8 @@ fn several_leaders(survey: &Survey) -> Option<String> {
     })
 }
 
-/// Returns true if the survey has exactly one leader. Servers of Quorate must also have passed on its list of members.
+/// Returns true if the survey has exactly one leader. Quorate servers must also have relayed the
+/// leader's member list.
 fn shows_one_leader(survey: &Survey) -> bool {
     let said = || survey.servers.iter().filter_map(|it| it.said.as_ref().ok());
     let has_leader = survey.leader().is_some()
@@ -270,7 +271,7 @@ fn serves(server: &Server) -> bool {
     server.said.as_ref().is_ok_and(Said::takes_writes)
 }
 
-/// How far those servers are behind that do not get to where the leader was.
+/// Returns the lag of each server that does not catch up with the leader's surveyed zxid in time.
 async fn behind(asker: &Asker, survey: &Survey) -> Vec<Option<i64>> {
     let leader = survey.leader().map(|leader| leader.zxid);
     let Some(leader) = leader.or_else(|| leader_zxid(survey)) else {
@@ -314,7 +315,7 @@ async fn behind(asker: &Asker, survey: &Survey) -> Vec<Option<i64>> {
     behind
 }
 
-/// Who votes, who of them is there, and how many may go.
+/// Counts the voters, how many are up, and how many more may fail.
 fn count(survey: &Survey, behind: &[Option<i64>], differing: &[&Server], health: &mut Verdict) {
     let (unknown, may_fail) = if survey.states.is_empty() {
         let unknown = count_answers(survey, behind, differing, health);
@@ -357,9 +358,10 @@ fn count(survey: &Survey, behind: &[Option<i64>], differing: &[&Server], health:
     }
 }
 
-/// The voters that the leader lists, and which of them could take over.
+/// Returns the voters that the leader lists, and which of them could take over.
 fn voters(survey: &Survey, behind: &[Option<i64>], differing: &[&Server]) -> Voters {
-    // A leader takes a moment to miss a server that has just gone, and also hears servers that serve no clients.
+    // The leader takes a moment to notice a failed server, and also hears from servers that are not
+    // serving clients.
     let is_out = |server: &Server| !serves(server) && survey.vouched(server).is_none();
     let lost = survey.servers.iter().zip(behind);
     let lost = lost.filter(|(server, behind)| behind.is_some() || is_out(server));
@@ -385,7 +387,7 @@ fn voters(survey: &Survey, behind: &[Option<i64>], differing: &[&Server]) -> Vot
     voters
 }
 
-/// Reports the ensemble's own findings, and what only this check can see.
+/// Reports the ensemble's own findings, and problems that only this check can detect.
 fn report_findings(survey: &Survey, differing: &[&Server], health: &mut Verdict) {
     health.findings.clone_from(&survey.diagnosis.findings);
     for finding in &health.findings {
@@ -422,7 +424,7 @@ fn report_findings(survey: &Survey, differing: &[&Server], health: &mut Verdict)
     }
 }
 
-/// `server 1` or `servers 1, 2`.
+/// Formats IDs as `server 1` or `servers 1, 2`.
 fn listed(ids: &[u64]) -> String {
     let plural = if ids.len() == 1 { "" } else { "s" };
     let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
@@ -472,7 +474,7 @@ fn count_answers(
         0 => quorum_size.max(survey.servers.len()),
         named => named,
     };
-    // The leader hears more servers than can be asked from here.
+    // The leader may be in contact with servers that cannot be queried from here.
     let heard = by_leader
         .map_or(0, |followers| followers + 1)
         .min(health.voters);
@@ -492,13 +494,13 @@ fn count_answers(
     }
 }
 
-/// Servers of before 0.2 do not say it.
+/// Returns when a certificate is due for renewal. Servers older than 0.2 do not report this.
 fn renewal_due_at(said: &Said, expires_at: i64) -> i64 {
     let due_at = said.figure("quorate_certificate_renewal_due_seconds");
     due_at.unwrap_or(expires_at - CERTIFICATE_DAYS_MIN * DAY_SECONDS)
 }
 
-/// What a server says of its certificates and descriptors.
+/// Reports a server's warnings, certificate expiry and file descriptor usage.
 fn look_closer(server: &Server, health: &mut Verdict) {
     let Ok(said) = &server.said else {
         return;
@@ -535,7 +537,7 @@ fn look_closer(server: &Server, health: &mut Verdict) {
     }
 }
 
-/// A read that a majority vouches for, and a write that goes through the log and changes nothing.
+/// Performs a quorum-confirmed read and a no-op write through the log. Returns the write's latency.
 async fn probe(
     cli: &Cli,
     asker: &Asker,
@@ -543,7 +545,7 @@ async fn probe(
     deadline: Instant,
 ) -> Result<Duration, Failure> {
     let unserved = |why: String| Err(Failure::new(Exit::Unavailable, why));
-    // Those that are silent would keep a session waiting.
+    // Skip unresponsive servers, which would delay opening the session.
     let serving = survey.servers.iter().filter(|server| serves(server));
     let (drained, serving): (Vec<_>, Vec<_>) =
         serving.partition(|server| server.said.as_ref().is_ok_and(Said::is_drained));
@@ -577,7 +579,7 @@ async fn probe(
             return unserved(format!("no quorum committed a write within {:?}, or a limit on sessions rejected this check", cli.options.timeout));
         }
     };
-    // What is left of the session ends by itself.
+    // If closing times out, the session expires later.
     let _ = timeout_at(deadline, client.close()).await;
     Ok(took)
 }
@@ -600,7 +602,7 @@ async fn read_and_write(client: &Client) -> Result<Duration, Failure> {
     Ok(begun.elapsed())
 }
 
-/// That there is no such znode, or that it may not be deleted, is what a majority has agreed on.
+/// Treats `NoNode` and `NoAuth` as success, because a quorum committed that outcome.
 fn unless_taken(error: Error) -> Result<(), Error> {
     match error.reason() {
         Some(Reason::NoNode | Reason::NoAuth) => Ok(()),

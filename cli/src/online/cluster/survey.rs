@@ -1,6 +1,6 @@
-//! Finds the servers of an ensemble, and asks all of them at once.
+//! Discovers the servers of an ensemble and queries them concurrently.
 //!
-//! Asked are the servers of the connect string, and the members that the ensemble itself names.
+//! The survey covers the servers in the connect string and the members that the ensemble lists.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -18,45 +18,46 @@ use super::words::{Answer, Condition, Said, State};
 use crate::online::connection::Options;
 use crate::online::verb::*;
 
-/// Names are looked up beside the questions, which have their own limit.
+/// The timeout for name resolution, which runs alongside the queries. Those have their own timeout.
 const LOOK_UP_LIMIT: Duration = Duration::from_secs(3);
 
-/// Between two questions to a server that may have news.
+/// The interval at which a server is polled.
 const PAUSE: Duration = Duration::from_millis(250);
-/// After so many questions without a leader this is no election any more.
+/// After this many consecutive polls without a leader, the cause is no longer a normal election.
 const ELECTION_ROUNDS: u32 = 12;
 
-/// One server, and what it says.
+/// One server and its responses.
 #[derive(Clone, Debug)]
 pub(super) struct Server {
-    /// `None` if neither the server nor the members tell.
+    /// `None` if neither the server nor the membership reveals the ID.
     pub(super) id: Option<u64>,
-    /// As it was named, here or by the ensemble.
+    /// The address as given by the user or the membership.
     pub(super) address: String,
-    /// What the ensemble has it for.
+    /// The server's membership entry.
     pub(super) member: Option<Member>,
-    /// The reason, if it says nothing.
+    /// The server's responses, or the reason why there are none.
     pub(super) said: Result<Said, String>,
     host: Option<Host>,
-    /// By `--server`.
+    /// Whether `--server` lists this server.
     is_named: bool,
-    /// Nobody names its port for clients: it is that of the server that was asked first.
+    /// The membership has no client port for this server, so the port of the server that supplied
+    /// the membership is assumed.
     is_port_assumed: bool,
     addresses: BTreeSet<SocketAddr>,
 }
 
-/// All servers of an ensemble, by their ids.
+/// All servers of an ensemble, sorted by ID.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     pub(super) servers: Vec<Server>,
-    /// Empty if nobody says, or if there is one server that knows of no others.
+    /// Empty if no server reports the membership, or for a standalone server.
     pub(super) members: Vec<Member>,
-    /// How the members are by the word of their leader, whichever server has passed it on. Empty without a leader, and
-    /// where the servers are of ZooKeeper.
+    /// The members' states according to the leader, relayed by any server. Empty without a leader,
+    /// and for ZooKeeper servers.
     pub(super) states: Vec<State>,
     /// For how many seconds a membership change has made no progress, and why, if the leader reports one.
     pub(super) stuck_change: Option<(u64, String)>,
-    /// Empty if no server has one.
+    /// Empty if no server reports a diagnosis.
     pub(super) diagnosis: Diagnosis,
 }
 
@@ -65,7 +66,8 @@ impl Survey {
         self.states.iter().find(|state| state.how == "leads")
     }
 
-    /// How a server is that cannot be asked from here: nobody says where, or the name leads nowhere outside of a cluster.
+    /// Returns the leader's view of a server that cannot be queried from here, because its address
+    /// is unknown or resolves only inside a cluster.
     pub(super) fn vouched(&self, server: &Server) -> Option<&State> {
         let mut states = self.states.iter();
         let state = states.find(|state| Some(state.id) == server.id);
@@ -73,7 +75,7 @@ impl Survey {
     }
 }
 
-/// What it takes to ask.
+/// Sends four-letter words with the configured timeout and TLS settings.
 #[derive(Clone)]
 pub(super) struct Asker {
     words: Arc<FourLetterWords>,
@@ -99,7 +101,7 @@ impl Asker {
         }
     }
 
-    /// Asks one server these words. The reason if it says nothing.
+    /// Sends `words` to one server. The error explains why there is no response.
     pub(super) async fn ask(
         &self,
         host: &Host,
@@ -114,7 +116,7 @@ impl Asker {
         Ok((address, Said(words.iter().copied().zip(answers).collect())))
     }
 
-    /// Asks those again that have said something, all at once.
+    /// Concurrently queries the servers that responded before.
     pub(super) async fn again(
         &self,
         servers: &[Server],
@@ -123,14 +125,16 @@ impl Asker {
         self.again_if(|_| true, servers, words).await
     }
 
-    /// Asks how all members are. ZooKeeper does not know the word, and complains in its log.
+    /// Queries the members' states with `peer`. Skips ZooKeeper servers, which log a complaint
+    /// about the unknown word.
     pub(super) async fn peers(&self, servers: &[Server]) -> Vec<Option<Said>> {
         let knows = |said: &Said| said.is_quorate() && said.serves().is_ok();
         self.again_if(knows, servers, &["peer"]).await
     }
 
-    /// Waits until these say themselves that none of them takes writes, and returns what they say. After a failure it
-    /// takes them a moment to know, and some seconds until they turn clients away.
+    /// Waits until the servers report that none of them accepts writes, and returns their
+    /// responses. After a failure, servers need a moment to notice it and a few seconds to start
+    /// rejecting clients.
     pub(super) async fn none_serves(&self, servers: &[Server]) -> Vec<Option<Said>> {
         let mut leaderless_rounds = 0;
         loop {
@@ -177,13 +181,13 @@ impl Asker {
     }
 }
 
-/// Asks all servers these words. `conf` and `srvr` have to be among them.
-/// Fails if the connect string is none.
+/// Sends `words`, which must include `conf` and `srvr`, to all servers. Fails if the connect string
+/// is invalid.
 pub(super) async fn survey(cli: &Cli, words: &'static [&'static str]) -> Result<Survey, Failure> {
     survey_within(cli, words, cli.options.timeout).await
 }
 
-/// The same, with another limit for each server.
+/// Like `survey`, but with `limit` as the timeout for each server.
 pub(super) async fn survey_within(
     cli: &Cli,
     words: &'static [&'static str],
@@ -226,7 +230,7 @@ pub(super) async fn survey_within(
         if members.is_some() {
             continue;
         }
-        // A drained server would keep the session waiting that reads the members.
+        // A drained server would stall the session that reads the membership.
         if said.text("conf").is_none() && said.role() != Some("standalone") {
             let peers = asker.peers(std::slice::from_ref(server)).await;
             if peers.iter().flatten().any(Said::is_drained) {
@@ -235,7 +239,7 @@ pub(super) async fn survey_within(
         }
         let known = tokio::select! {
             known = members_by(cli, &server.address, said) => known,
-            // It may have lost its majority just now, and would keep the session waiting.
+            // The server may have just lost its quorum, which would stall the session.
             said = asker.none_serves(std::slice::from_ref(server)) => {
                 if let Some(said) = said.into_iter().flatten().next() {
                     server.said = Ok(said);
@@ -277,7 +281,7 @@ pub(super) async fn survey_within(
         }
         members = Some(known);
     }
-    // Where nothing answers, another port may.
+    // No response on an assumed port proves nothing: the server may use another port.
     servers.retain(|server| !server.is_port_assumed || server.said.is_ok());
     let members = members.unwrap_or_default();
     let peers = asker.peers(&servers).await;
@@ -287,7 +291,7 @@ pub(super) async fn survey_within(
             .id
             .or(id.filter(|id| *id != 0 || !members.is_empty()));
         if let (Ok(all), Some(peer)) = (&mut server.said, said) {
-            // Not an excuse: the server was serving when it answered the other words.
+            // Keep only a real response: the server was serving when it answered the other words.
             let text = peer.text("peer").map(|text| Answer::Text(text.to_owned()));
             all.0.extend(text.map(|text| ("peer", text)));
         }
@@ -308,7 +312,7 @@ pub(super) async fn survey_within(
     })
 }
 
-/// The leader's diagnosis, or else the one with the most reports.
+/// Returns the leader's diagnosis, or else the one with the most reports.
 fn best_diagnosis(servers: &[Server]) -> Diagnosis {
     let all = servers.iter().filter_map(|server| {
         let said = server.said.as_ref().ok()?;
@@ -321,19 +325,19 @@ fn best_diagnosis(servers: &[Server]) -> Diagnosis {
     best.map(|(_, diagnosis)| diagnosis).unwrap_or_default()
 }
 
-/// How the members are, by whoever can tell.
+/// Returns the longest list of member states that any server reported.
 pub(super) fn states_of(peers: &[Option<Said>]) -> Vec<State> {
     let states = peers.iter().flatten().map(Said::states);
     states.max_by_key(Vec::len).unwrap_or_default()
 }
 
 impl Server {
-    /// Whether anything says where clients reach it.
+    /// Returns true if the server's client address is known.
     pub(super) fn is_askable(&self) -> bool {
         self.host.is_some()
     }
 
-    /// Why it rejects clients or writes although it has a quorum.
+    /// Returns the reasons why the server rejects clients or writes although it has a quorum.
     pub(super) fn conditions(&self) -> Vec<Condition> {
         self.said.as_ref().map(Said::conditions).unwrap_or_default()
     }
@@ -361,7 +365,7 @@ impl Server {
     }
 }
 
-/// Without the address, which stands beside it.
+/// Describes an error without the address, which is printed next to it.
 fn reason(error: &DialError) -> String {
     match error {
         DialError::Resolve { source, .. } => format!("cannot resolve the host name: {source}"),
@@ -376,7 +380,8 @@ fn host(address: &str) -> Option<Host> {
     parsed.hosts().first().cloned()
 }
 
-/// Where a member is that names no port for clients: most ensembles have the same one on each machine.
+/// Guesses the address of a member that lists no client port. Most ensembles use the same port on
+/// every host.
 async fn assumed(member: &Member, teller: &Server) -> Option<Host> {
     let port = teller.host.as_ref()?.port();
     let there = addresses(&member.peer_host, port).await;
@@ -390,17 +395,17 @@ async fn assumed(member: &Member, teller: &Server) -> Option<Host> {
     }
 }
 
-/// The members, by a server's own words, or by the znode that has them.
+/// Reads the membership from the `conf` response, or else from the configuration znode.
 async fn members_by(cli: &Cli, address: &str, said: &Said) -> Option<Vec<Member>> {
     if let Some(text) = said.text("conf") {
         return Some(member::members(text).0);
     }
-    // One that serves nobody opens no session.
+    // A server that is not serving cannot open a session.
     said.serves().ok()?;
     if said.role() == Some("standalone") {
         return Some(Vec::new());
     }
-    // Others may be silent, and keep a session waiting.
+    // Connect only to this server: an unresponsive peer would delay the session.
     let client = cli
         .options
         .at_members(address)
@@ -412,7 +417,7 @@ async fn members_by(cli: &Cli, address: &str, said: &Said) -> Option<Vec<Member>
     Some(member::members(&String::from_utf8_lossy(&read.ok()?.0)).0)
 }
 
-/// Addresses of the loopback network mean the machine of who has named them.
+/// Replaces loopback addresses in the membership with the host of the server that reported them.
 async fn mend_hosts(members: &mut [Member], told_by: &Server) {
     let Some(teller) = &told_by.host else {
         return;
@@ -437,7 +442,7 @@ async fn addresses_of(host: &Host) -> BTreeSet<SocketAddr> {
     addresses(host.name(), host.port()).await
 }
 
-/// Where a name leads; nowhere if it cannot be resolved in time.
+/// Resolves a host name. Returns an empty set on failure or timeout.
 async fn addresses(name: &str, port: u16) -> BTreeSet<SocketAddr> {
     if let Ok(ip) = name.parse::<IpAddr>() {
         return BTreeSet::from([canonical(SocketAddr::new(ip, port))]);
@@ -452,8 +457,8 @@ fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Finds out which member each server is. By its own word, else by its address, else by its machine, if no other
-/// server is there. One that is left is the member that is left.
+/// Matches servers to members: by the ID that the server reports, then by client address, then by
+/// host if no other server is on it. If one server and one member remain, they are paired.
 async fn attribute(servers: &mut Vec<Server>, members: &[Member], with_tls: bool) {
     for server in servers.iter_mut() {
         if let Ok(said) = &server.said
@@ -488,7 +493,7 @@ async fn attribute(servers: &mut Vec<Server>, members: &[Member], with_tls: bool
             .collect();
         let is_there = |server: &Server| {
             let mut addresses = server.addresses.iter();
-            // The name of a machine that is gone may lead nowhere.
+            // The name of a removed host may no longer resolve.
             let host = server.host.as_ref();
             host.is_some_and(|host| host.name() == member.peer_host)
                 || addresses.any(|address| machine.contains(&address.ip()))
@@ -511,7 +516,7 @@ async fn attribute(servers: &mut Vec<Server>, members: &[Member], with_tls: bool
     if let ([id], Some(server), None) = (&*left, nameless.next(), nameless.next()) {
         server.id = Some(*id);
     }
-    // One server may have been named in two ways.
+    // A server may have been listed under two names.
     let mut seen = BTreeSet::new();
     servers.retain(|server| server.id.is_none_or(|id| seen.insert(id)));
     for server in servers {
@@ -520,7 +525,8 @@ async fn attribute(servers: &mut Vec<Server>, members: &[Member], with_tls: bool
     }
 }
 
-/// Members that nobody says how to ask are rows all the same, unless one of the nameless servers may be one.
+/// Adds rows for members without a known client address, unless a server without an ID could be one
+/// of them.
 fn add_unasked(servers: &mut Vec<Server>, members: &[Member], with_tls: bool) {
     if servers.iter().any(|server| server.id.is_none()) {
         return;

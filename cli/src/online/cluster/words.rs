@@ -1,15 +1,15 @@
-//! What a server says to four-letter words.
+//! Parses a server's responses to four-letter words.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use quorate_server::consensus::vitals::Diagnosis;
 
-/// An answer, if it is one.
+/// The response to one four-letter word.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Text(String),
-    /// The server runs, and serves no clients; it may say why.
+    /// The server is running but not serving clients. Holds the reason, if it gave one.
     NotServing(Option<String>),
     /// `4lw.commands.whitelist` lacks the word.
     NotAllowed,
@@ -30,14 +30,14 @@ impl Answer {
     }
 }
 
-/// How a member is, by the word of its leader. All servers of Quorate can tell.
+/// A member's state according to the leader. Every Quorate server can report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) id: u64,
     pub(super) is_observer: bool,
     /// `leads`, `follows`, `joins`, or `silent`.
     pub(super) how: String,
-    /// The last one that it has on its disk.
+    /// The last zxid on the member's disk.
     pub(super) zxid: i64,
 }
 
@@ -52,12 +52,12 @@ impl State {
         })
     }
 
-    /// Whether it counts for a majority.
+    /// Returns true if the member counts towards a quorum.
     pub(super) fn votes(&self) -> bool {
         !self.is_observer && matches!(&*self.how, "leads" | "follows")
     }
 
-    /// What it is to clients, as `srvr` says it.
+    /// Returns the member's role, in the terms that `srvr` uses.
     pub(super) fn role(&self) -> &'static str {
         match &*self.how {
             "leads" => "leader",
@@ -84,13 +84,13 @@ impl Condition {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EtcdTraffic {
-    /// Since the server started.
+    /// The number of calls since the server started.
     pub(super) calls: u64,
     pub(super) connections: u64,
     pub(super) watches: u64,
 }
 
-/// What one server has said.
+/// One server's responses, keyed by four-letter word.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Said(pub(super) BTreeMap<&'static str, Answer>);
 
@@ -102,17 +102,17 @@ impl Said {
         }
     }
 
-    /// Whether the server serves clients, and if it does not, perhaps why.
+    /// Returns `Ok` if the server is serving clients, and otherwise the reason, if it gave one.
     pub(super) fn serves(&self) -> Result<(), Option<&str>> {
         let unserved = self.0.values().filter_map(|answer| match answer {
             Answer::NotServing(why) => Some(why.as_deref()),
             _ => None,
         });
-        // Not every word is answered with the reason: what has one is more than what has none.
+        // Not every response includes the reason. `max` prefers one that does.
         unserved.max().map_or(Ok(()), Err)
     }
 
-    /// The same server, which serves nobody for this reason if it has not named another.
+    /// Marks the server as not serving because of `why`, unless it already rejects writes.
     pub(super) fn or_not_serving(self, why: &str) -> Self {
         match self.takes_writes() {
             true => Self(BTreeMap::from([(
@@ -127,7 +127,7 @@ impl Said {
         self.0.get(word) == Some(&Answer::NotAllowed)
     }
 
-    /// A line of `srvr`: `Mode: leader`.
+    /// Returns a value from `srvr`, whose lines look like `Mode: leader`.
     pub(super) fn srvr(&self, name: &str) -> Option<&str> {
         let lines = self.text("srvr")?.lines();
         let mut values = lines.filter_map(|line| line.split_once(": "));
@@ -138,7 +138,7 @@ impl Said {
         self.srvr(name)?.parse().ok()
     }
 
-    /// A line of `mntr`: `zk_server_state`, a tab, `leader`.
+    /// Returns a value from `mntr`, whose lines look like `zk_server_state`, a tab, `leader`.
     pub(super) fn mntr(&self, name: &str) -> Option<&str> {
         let lines = self.text("mntr")?.lines();
         let mut values = lines.filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
@@ -149,26 +149,27 @@ impl Said {
         self.mntr(name)?.parse().ok()
     }
 
-    /// A line of `conf`: `serverId=1`.
+    /// Returns a value from `conf`, whose lines look like `serverId=1`.
     pub(super) fn conf(&self, name: &str) -> Option<&str> {
         let lines = self.text("conf")?.lines();
         let mut values = lines.filter_map(|line| line.split_once('='));
         values.find_map(|(key, value)| (key == name).then_some(value.trim()))
     }
 
-    /// The id of the server that was asked, by `peer`.
+    /// Returns the server's own ID, from `peer`.
     pub(super) fn server_id(&self) -> Option<u64> {
         let id = self.text("peer")?.lines().next()?;
         id.strip_prefix("server_id\t")?.parse().ok()
     }
 
-    /// All members, by `peer`; empty if there is no leader.
+    /// Returns the states of all members, from `peer`. Empty if there is no leader.
     pub(super) fn states(&self) -> Vec<State> {
         let lines = self.text("peer").unwrap_or_default().lines();
         lines.filter_map(State::parse).collect()
     }
 
-    /// By the leader's `peer`: for how many seconds a membership change has made no progress, and why.
+    /// Returns for how many seconds a membership change has made no progress, and why, from the
+    /// leader's `peer`.
     pub(super) fn stuck_change(&self) -> Option<(u64, String)> {
         let mut lines = self.text("peer")?.lines();
         let (seconds, reason) =
@@ -176,7 +177,8 @@ impl Said {
         Some((seconds.parse().ok()?, reason.to_owned()))
     }
 
-    /// The traffic of the etcd port, by `peer`. ZooKeeper, earlier releases and servers without that port report none.
+    /// Returns the traffic of the etcd port, from `peer`. ZooKeeper, earlier releases and servers
+    /// without that port report none.
     pub(super) fn etcd_traffic(&self) -> EtcdTraffic {
         let mut lines = self.text("peer").unwrap_or_default().lines();
         let line = lines.find_map(|line| line.strip_prefix("etcd\t"));
@@ -230,7 +232,7 @@ impl Said {
         lines.any(|line| line == "setting\tenforceQuota\tfalse")
     }
 
-    /// By `peer`, of a member of an ensemble.
+    /// Returns true if `peer` shows an ensemble member that knows no leader.
     pub(super) fn knows_no_leader(&self) -> bool {
         self.server_id().is_some_and(|id| id != 0) && self.states().is_empty()
     }
@@ -250,14 +252,14 @@ impl Said {
         hexadecimal(self.srvr("Zxid")?)
     }
 
-    /// Minimum, mean and maximum since the start, in milliseconds.
+    /// Returns the minimum, mean and maximum latency since startup, in milliseconds.
     pub(super) fn latency_ms(&self) -> Option<[f64; 3]> {
         let mut figures = self.srvr("Latency min/avg/max")?.split('/');
         let mut next = || figures.next()?.parse().ok();
         Some([next()?, next()?, next()?])
     }
 
-    /// `quorate 0.2.0` or `zookeeper 3.8.4`.
+    /// Returns the product and version, such as `quorate 0.2.0` or `zookeeper 3.8.4`.
     pub(super) fn version(&self) -> Option<String> {
         let text = self.srvr("Zookeeper version")?;
         if let Some((version, _)) = self.build() {
@@ -267,12 +269,13 @@ impl Said {
         Some(format!("zookeeper {number}"))
     }
 
-    /// The commit that the server is made of: of Quorate, since 0.2.0, where whoever built it knew.
+    /// Returns the commit that the server was built from. Quorate 0.2.0 and later report it if it
+    /// was known at build time.
     pub(super) fn commit(&self) -> Option<&str> {
         self.build()?.1
     }
 
-    /// Version and commit of `3.9.5-quorate-0.2.0-0123456789, built on ..`.
+    /// Parses the version and commit from `3.9.5-quorate-0.2.0-0123456789, built on ..`.
     fn build(&self) -> Option<(&str, Option<&str>)> {
         let (_, ours) = self.srvr("Zookeeper version")?.split_once("-quorate-")?;
         let ours = ours.split(',').next()?;
@@ -287,7 +290,7 @@ impl Said {
             .is_some_and(|version| version.contains("-quorate-"))
     }
 
-    /// Digests of the tree by the zxid at which it had them.
+    /// Returns the tree's digests, keyed by zxid.
     pub(super) fn digests(&self) -> BTreeMap<i64, String> {
         let lines = self.text("hash").unwrap_or_default().lines();
         let digests = lines.filter_map(|line| {
@@ -298,7 +301,7 @@ impl Said {
     }
 }
 
-/// `0x1f` or `1f`.
+/// Parses a hexadecimal number such as `0x1f` or `1f`.
 pub(in super::super) fn hexadecimal(text: &str) -> Option<i64> {
     let text = text.trim();
     let digits = text.strip_prefix("0x").unwrap_or(text);
@@ -314,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_told_from_an_excuse() {
+    fn recognizes_not_serving_and_not_whitelisted_responses() {
         let unserved = said(
             "srvr",
             "This ZooKeeper instance is not currently serving requests\nno majority\n",
@@ -328,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_counts_whichever_word_is_answered_with_it() {
+    fn the_not_serving_reason_is_taken_from_any_response() {
         let excuse = "This ZooKeeper instance is not currently serving requests\n";
         let mut said = said("conf", excuse);
         assert_eq!(said.serves(), Err(None));
@@ -339,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_of_a_server_is_told_from_its_commit() {
+    fn parses_version_and_commit() {
         #[rustfmt::skip]
         let cases = [
             ("3.9.5-quorate-0.1.0", "quorate 0.1.0", None),
@@ -356,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_tells_how_the_others_are() {
+    fn parses_member_states_from_peer() {
         let said = said(
             "peer",
             "server_id\t2\nserver.1\tparticipant\tleads\t0x1f\nserver.3\tobserver\tsilent\t0x0\n",
@@ -369,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn srvr_is_read_by_its_names() {
+    fn parses_srvr_fields_by_name() {
         let said = said(
             "srvr",
             "Zookeeper version: 3.8.0-${mvngit.commit.id}, built on 2024-12-29 17:54 UTC\n\

@@ -1,4 +1,4 @@
-//! One turn with a lock or with leadership: waiting for it, and the command while it is held.
+//! One turn as lock holder or leader: acquiring the lock, and running the command while it is held.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -19,21 +19,21 @@ use crate::online::verb::*;
 const LOST: Exit = Exit::Command(123);
 pub(super) const NOT_OBTAINED: Exit = Exit::Command(124);
 
-/// People are told whom they wait for when it takes longer than this.
+/// After waiting this long, print who holds the lock.
 const SHORT: Duration = Duration::from_secs(1);
-/// Between two attempts while servers cannot be reached.
+/// The delay between retries while no server is reachable.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What ends a turn besides the command.
+/// State shared by successive turns, including the signals and deadlines that can end one.
 pub(super) struct Turns {
     pub(super) path: String,
     pub(super) options: Options,
     pub(super) signals: Signals,
-    /// When the first turn has to have come.
+    /// The deadline for the first acquisition.
     until: Option<Instant>,
-    /// When this process ends, whether servers answer or not.
+    /// The deadline for exiting, whether or not a server responds.
     gives_up: Option<Instant>,
-    /// Nobody waits for the result any more.
+    /// Cancelled when the caller no longer waits for the result.
     pub(super) stop: CancellationToken,
     health: Health,
     ticket_file: Option<TicketFile>,
@@ -43,14 +43,14 @@ pub(super) struct Turns {
 
 /// How a turn has ended.
 pub(super) enum Ended {
-    /// The command has, by itself or by a signal from outside, or nobody waits for it.
+    /// The command exited, possibly because of an external signal, or the caller cancelled it.
     ByItself(Exit),
     /// The command was stopped because of the lock. The reason has been printed.
     Stopped,
 }
 
 impl Ended {
-    /// For who has one turn only.
+    /// Returns the exit code for a caller that takes only one turn.
     pub(super) fn exit(self) -> Exit {
         match self {
             Self::ByItself(exit) => exit,
@@ -62,13 +62,13 @@ impl Ended {
 /// The result of waiting.
 pub(super) enum Waited<T> {
     Granted(T),
-    /// Not any more.
+    /// A signal or a cancellation ended the wait.
     Interrupted(Exit),
 }
 
 impl Turns {
-    /// Has `work` run to its end, even if this future is dropped, as the shell does at Ctrl-C: the command is
-    /// stopped then, and the lock given back.
+    /// Runs `work` to completion even if this future is dropped, as the shell does on Ctrl-C. In
+    /// that case the command is stopped and the lock is released.
     pub(super) async fn run<F>(
         path: &str,
         options: &Options,
@@ -103,7 +103,7 @@ impl Turns {
         done
     }
 
-    /// A session for the turns.
+    /// Opens the session that the turns use.
     pub(super) async fn connect(&mut self, cli: &Cli) -> Result<Waited<Client>, Failure> {
         let client = tokio::select! {
             biased;
@@ -160,7 +160,7 @@ impl Turns {
         guard.transpose().or_fail(Exit::Command(125))
     }
 
-    /// The exit code, if a signal has told this process to end.
+    /// Returns the exit code if this process has received a termination signal.
     pub(super) fn told_to_end(&self) -> Option<Exit> {
         self.signals.ended_by.map(ended_by)
     }
@@ -170,12 +170,14 @@ impl Turns {
         self.health.is_unhealthy()
     }
 
-    /// Before another turn: a SIGHUP that the last command has outlived was no reason to hurry.
+    /// Resets the shutdown state before another turn: a SIGHUP that the last command survived must
+    /// not shorten later timeouts.
     pub(super) fn go_on(&mut self) {
         (self.signals.is_told, self.gives_up) = (false, None);
     }
 
-    /// Gives something back. `None` if this process must end, because of a signal or a loss, and no server has responded in time.
+    /// Awaits `work`, which releases a lock or a session. Returns `None` if this process must exit,
+    /// because of a signal or a lost lock, and no server has responded in time.
     pub(super) async fn give_back<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let Self {
             signals,
@@ -202,8 +204,8 @@ impl Turns {
         }
     }
 
-    /// Waits for a grant for as long as the options say. `ask` is called again where servers could not be
-    /// reached; it is given what is left of the time. `holder` reads who has it.
+    /// Waits for a grant for as long as the options allow. `ask` receives the remaining time, and
+    /// is retried while no server is reachable. `holder` looks up the current holder.
     pub(super) async fn wait<T, A>(
         &mut self,
         guard: Option<&mut Guard>,
@@ -218,7 +220,7 @@ impl Turns {
         let until = until.or_else(|| limit.map(|limit| Instant::now() + limit));
         let health = &self.health;
         health.set_holder(false);
-        // The outer error is the failure of the health check, if it lasts until the time is over.
+        // The outer error is a health check failure that lasts until the deadline.
         let granted = async {
             // `--wait 0` still runs the check once.
             if let Some(until) = until.filter(|_| limit != Some(Duration::ZERO)) {
@@ -297,7 +299,7 @@ impl Turns {
         })
     }
 
-    /// Runs the command while `lease` is held. When this returns, its work has ended.
+    /// Runs the command while `lease` is held. The command's work has ended when this returns.
     pub(super) async fn take(
         &mut self,
         guard: Guard,
@@ -325,7 +327,7 @@ impl Turns {
         let ended = guard.run(task, lease, &mut self.signals, &self.stop);
         let ended = while_healthy(&self.health, lease, ended).await;
         if !ended.was_told || self.stop.is_cancelled() {
-            // The reason is for the lock's history.
+            // The reason is recorded in the lock's history.
             match (self.signals.ended_by, ended.code) {
                 (Some(_), _) => lease.relinquish_as(Cause::ShutDown, "shut down by a signal"),
                 (None, _) if self.stop.is_cancelled() => {
@@ -354,7 +356,7 @@ impl Turns {
                 code => Exit::Command(code),
             });
         }
-        // The lease clock may know more than the task that looks at it.
+        // Check the lease clock now: its monitoring task may not have noticed the expiry yet.
         lease.is_held();
         let why = why(&lease.stop_reason().unwrap_or(StopReason::Unproven));
         self.stopped(lease, &format!("{why}: the command was stopped"))
@@ -367,7 +369,8 @@ impl Turns {
             say(&format!("{path}: {why}; rejoining the election"));
         } else {
             say(&format!("{path}: {why}"));
-            // A script may take this process's exit for the loss, so it must not outlive the lease.
+            // A script may treat this process's exit as the loss of the lock, so the process must
+            // not outlive the lease.
             self.gives_up = Some(Instant::now() + lease.deadline().remaining().max(PAUSE));
         }
         Ended::Stopped
@@ -405,7 +408,8 @@ impl Turns {
         Ok(Ended::ByItself(exit))
     }
 
-    /// Without a command: prints the token, and holds it until somebody ends this process.
+    /// Prints the token and holds the lock until this process is terminated. Used when no command
+    /// is given.
     pub(super) async fn hold(&mut self, cli: &Cli, lease: &Lease) -> Result<Ended, Failure> {
         let held = Held {
             path: lease.path(),
@@ -445,7 +449,7 @@ fn why(reason: &StopReason) -> String {
     }
 }
 
-/// Other libraries need not have a name.
+/// Returns a display name for a holder. Holders that use other libraries may have no name.
 fn named(holder: &str) -> &str {
     match holder {
         "" => "another",
