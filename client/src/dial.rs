@@ -1,10 +1,10 @@
-//! Connecting: from a host name to a connection on which a ZooKeeper server has answered.
+//! Establishes connections: from a host name to a completed ZooKeeper handshake.
 //!
-//! An attempt as a whole is bounded by the caller's timeout: resolving, connecting, TLS and the
-//! answer to the ConnectRequest. Names are resolved each time, so that a server that moved is
-//! found; see `names`. The peer is not trusted until its first frame makes sense: at most one small frame is
-//! read, and if that is something else, the error says what. The session decides which host to try
-//! when, and handles the answer.
+//! The caller's timeout bounds the whole attempt: name resolution, connecting, TLS and the response
+//! to the ConnectRequest. Names are resolved on every attempt, so that a server that has moved is
+//! found; see `names`. The peer is untrusted until its first frame parses: at most one small frame
+//! is read, and the error describes anything unexpected. The session decides which host to try and
+//! when, and handles the response.
 
 mod error;
 mod failover;
@@ -45,47 +45,49 @@ use crate::sasl::LoginFault;
 #[cfg(feature = "tls")]
 use crate::tls::TlsOptions;
 
-/// A ConnectResponse has 37 bytes; more room than it will ever need, and less than any text would
-/// announce that is taken for a length.
+/// The size limit for a ConnectResponse, which has 37 bytes. The limit is generous, yet smaller
+/// than any text misread as a length prefix.
 const ANSWER_BYTES_MAX: usize = 1024;
 
-/// Room for an answer to `isro`; the longest that matters has 24.
+/// The buffer size for a response to `isro`. The longest relevant prefix has 24 bytes.
 const WORDS_BYTES_MAX: usize = 256;
 
-/// Lists of connections and watches are long: these are a few hundred thousand.
+/// The size limit for a response to a four-letter word: enough to list a few hundred thousand
+/// connections or watches.
 const ANSWER_TO_WORD_BYTES_MAX: u64 = 64 << 20;
 
 /// How often a connected client resolves its host names.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// No attempt is worth more, and every clock can carry it.
+/// Caps the timeout of an attempt, so that the deadline cannot overflow any clock.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Connects to servers of one ensemble.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     hosts: Vec<Host>,
-    /// Which address of a name has the first turn: the next one at each attempt. The resolver
-    /// often gives all clients the same order, which would bring them all to the same server.
+    /// Selects the first address to try, and advances with each attempt. Resolvers often give all
+    /// clients the same order, which would send them all to the same server.
     turn: AtomicUsize,
     /// The target of the newest attempt to open or resume a session.
     dialled: Mutex<Option<(Host, SocketAddr)>>,
     /// An address that has just answered a probe. The next attempt begins with it.
     preferred: Mutex<Option<SocketAddr>>,
     names: Names,
-    /// Instead of TCP.
+    /// A custom transport that replaces TCP.
     connector: Option<Arc<dyn Connector>>,
     login: Option<Login>,
     #[cfg(feature = "tls")]
     tls: Option<TlsOptions>,
 }
 
-/// Why none of a host's addresses could be connected to.
+/// Why connecting failed at every address of a host.
 #[derive(Debug)]
 pub(crate) struct Failed {
-    /// Of the address with which it got furthest, and of those the first: it says the most.
+    /// The most informative error: from the first of the addresses that got furthest.
     pub(crate) error: DialError,
-    /// Each of them will fail again until somebody changes something: see [`DialError::is_lasting`].
+    /// Whether every address will keep failing until an operator intervenes: see
+    /// [`DialError::is_lasting`].
     pub(crate) is_lasting: bool,
 }
 
@@ -95,20 +97,20 @@ impl From<Failed> for DialError {
     }
 }
 
-/// A connection, and what the server said on it.
+/// An established connection and the server's handshake response.
 #[derive(Debug)]
 pub(crate) struct Dialled {
     pub(crate) stream: Stream,
     pub(crate) response: ConnectResponse,
     pub(crate) address: SocketAddr,
-    /// Whether the server lets the client in, as far as it was asked.
+    /// The outcome of the login. `Ok` if none was attempted.
     pub(crate) login: Result<(), LoginFault>,
     /// Bytes that were read beyond the response.
     pub(crate) rest: BytesMut,
 }
 
 impl Dialer {
-    /// By TCP, without TLS.
+    /// Creates a dialer for plain TCP.
     pub(crate) fn new(hosts: Vec<Host>, rng: &mut impl Rng) -> Self {
         Self {
             hosts,
@@ -123,21 +125,21 @@ impl Dialer {
         }
     }
 
-    /// By other connections than TCP's.
+    /// Connects through `connector` instead of TCP.
     #[must_use]
     pub(crate) fn with_connector(mut self, connector: Arc<dyn Connector>) -> Self {
         self.connector = Some(connector);
         self
     }
 
-    /// With a login on every connection.
+    /// Logs in on every connection.
     #[must_use]
     pub(crate) fn with_login(mut self, login: Login) -> Self {
         self.login = Some(login);
         self
     }
 
-    /// With TLS on every connection.
+    /// Enables TLS on every connection.
     #[cfg(feature = "tls")]
     #[must_use]
     pub(crate) fn with_tls(mut self, tls: TlsOptions) -> Self {
@@ -149,7 +151,7 @@ impl Dialer {
         &self.hosts
     }
 
-    /// Keeps the addresses of all hosts current, for a reconnection without a name server. Never resolves.
+    /// Keeps the addresses of all hosts current, for reconnecting while DNS is down. Never returns.
     pub(crate) async fn refresh_names(self: Arc<Self>) {
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
@@ -157,12 +159,13 @@ impl Dialer {
         }
     }
 
-    /// One attempt at one host: resolves, connects, speaks TLS, sends the request, reads the
-    /// response and logs in, at all its addresses in turn. `limit` bounds the whole attempt; each address
-    /// gets an equal share of what is left, so that one that swallows everything hides no other.
+    /// Makes one connection attempt: resolves `host`, then tries its addresses sequentially with
+    /// TCP, TLS, the handshake and the login. `limit` bounds the whole attempt. Each address gets
+    /// an equal share of the remaining time, so that an unresponsive one cannot starve the others.
     ///
-    /// A response is handed back whatever it grants: an expired session is no error here. The exception is a
-    /// remembered address, where only the resumption of the session shows that the server is of the right ensemble.
+    /// Any response is returned, including one for an expired session. The exception is a
+    /// remembered address, where only a resumed session proves that the server belongs to the right
+    /// ensemble.
     ///
     /// Cancel safe: the connection is closed when the future is dropped.
     pub(crate) async fn dial(
@@ -185,7 +188,7 @@ impl Dialer {
             *self.dialled.lock() = Some((host.clone(), address));
             let opened = self.open(host, address, &progress).await;
             let mut stream = match opened {
-                // Later on it is more likely that a server stops.
+                // Diagnose only for a new session. Later, a stopping server is the likelier cause.
                 #[cfg(feature = "tls")]
                 Err(error) if request.session_id.is_none() => {
                     return Err(self.explained(host, error).await);
@@ -232,11 +235,11 @@ impl Dialer {
         .await
     }
 
-    /// Asks the four-letter word `isro`: does a server that takes writes answer at this host?
+    /// Sends the four-letter word `isro`, and returns true if the server at `host` accepts writes.
     ///
-    /// A server that is not serving takes none. Apache ZooKeeper answers the word only where
-    /// read-only mode is enabled or `4lw.commands.whitelist` lists it; elsewhere it is
-    /// [`DialError::ProbeRefused`], which proves a server but not what it does.
+    /// Returns false for a server that is not serving. Apache ZooKeeper answers `isro` only if
+    /// read-only mode is enabled or `4lw.commands.whitelist` lists it. Otherwise the result is
+    /// [`DialError::ProbeRefused`], which shows that a server is there but not its mode.
     pub(crate) async fn is_read_write(
         &self,
         host: &Host,
@@ -251,7 +254,8 @@ impl Dialer {
         Ok(asked.await?)
     }
 
-    /// Servers without TLS close the connection when TLS begins, and so do servers that stop. The first answer words.
+    /// Finds out why the connection was closed during the TLS handshake. Plaintext servers and
+    /// stopping servers both do that, but only the former answer a plaintext four-letter word.
     #[cfg(feature = "tls")]
     async fn explained(&self, host: &Host, error: DialError) -> DialError {
         let DialError::Tls {
@@ -288,7 +292,7 @@ impl Dialer {
         }
     }
 
-    /// Asks four-letter words of one address of the host; each answer ends with its connection.
+    /// Sends four-letter words to one address of `host`, each on its own connection.
     pub(crate) async fn ask_words(
         &self,
         host: &Host,
@@ -349,7 +353,8 @@ impl Dialer {
         })
     }
 
-    /// Lets another address begin than at the last attempt.
+    /// Rotates `addresses` so that the preferred one, or else the next in round-robin order, is
+    /// first.
     fn take_turns(&self, addresses: &mut [SocketAddr]) {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let preferred = self.preferred.lock().take();
@@ -377,8 +382,9 @@ impl Dialer {
                 source: io::ErrorKind::ConnectionRefused.into(),
             });
         }
-        // Requests are small and wait for their answers. There is no TCP keepalive: the session's
-        // pings show a dead peer earlier, and a living one is seen through to its server process.
+        // Disable Nagle's algorithm, because requests are small and latency-sensitive. TCP
+        // keepalive is not needed: session pings detect a dead peer sooner, and also test the
+        // server process.
         tcp.set_nodelay(true)
             .map_err(|source| DialError::Connect { address, source })?;
         self.secure(host, address, tcp, progress).await
@@ -418,8 +424,8 @@ impl Dialer {
         Ok(transport.plain())
     }
 
-    /// A connection that ended after it was open. With TLS 1.3 a server refuses a client's
-    /// certificate only then.
+    /// Classifies the failure of an open connection. With TLS 1.3, a server's rejection of the
+    /// client certificate shows only at this point.
     fn why(&self, host: &Host, address: SocketAddr, broken: Broken) -> DialError {
         let (source, bytes) = match broken {
             Broken::Known(error) => return error,
@@ -443,8 +449,8 @@ impl Dialer {
     }
 }
 
-/// The step that an attempt at an address is at: known also when it is cut off. Shared and not
-/// lent, because a future that borrows from its caller for any lifetime is not known to be `Send`.
+/// The step that an attempt has reached, which stays readable after a timeout. It is shared instead
+/// of borrowed, because the compiler cannot prove `Send` for a future with a higher-ranked borrow.
 #[derive(Clone)]
 struct Progress(Arc<Mutex<Step>>);
 
@@ -464,7 +470,7 @@ impl Progress {
     }
 }
 
-/// Tries `attempt` at one address after the other. Fails with `None` without addresses.
+/// Tries `attempt` at each address sequentially. Fails with `None` if there are no addresses.
 async fn try_each<T, F: Future<Output = Result<T, DialError>>>(
     addresses: Vec<SocketAddr>,
     deadline: Instant,
@@ -495,8 +501,8 @@ async fn try_each<T, F: Future<Output = Result<T, DialError>>>(
     Err(furthest.map(|(_, error)| Failed { error, is_lasting }))
 }
 
-/// TCP may choose, for a connection to this machine, the very port that it goes to, when nobody
-/// listens there. The two ends are then one, and would keep the server from coming back.
+/// Detects a TCP self-connection. If nothing listens on a local port, the kernel may pick that port
+/// as the source port. The socket then connects to itself and keeps the server from binding.
 fn is_connected_to_itself(tcp: &TcpStream) -> bool {
     match (tcp.local_addr(), tcp.peer_addr()) {
         (Ok(local), Ok(peer)) => local == peer,
@@ -504,13 +510,13 @@ fn is_connected_to_itself(tcp: &TcpStream) -> bool {
     }
 }
 
-/// Sends the first frame and reads the first one back.
+/// Sends the handshake frame and reads the response.
 async fn exchange(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     frame: &[u8],
     address: SocketAddr,
 ) -> Result<(ConnectResponse, BytesMut), Broken> {
-    // A peer that closes may have said why before; so a failed write alone ends nothing.
+    // The peer may have sent a reason before closing, so read even if the write fails.
     let written = send(stream, frame).await;
     let codec = FrameCodec::new(ANSWER_BYTES_MAX);
     let mut input = BytesMut::with_capacity(ANSWER_BYTES_MAX);
@@ -550,7 +556,7 @@ fn closed(address: SocketAddr, input: &BytesMut) -> Broken {
     Broken::Known(DialError::Closed { address, bytes })
 }
 
-/// Sends `isro` and makes sense of the answer, as soon as there is any to be made.
+/// Sends `isro` and returns as soon as the response can be classified.
 async fn probe(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     address: SocketAddr,
@@ -577,8 +583,8 @@ async fn probe(
     }
 }
 
-/// Sends a word, and reads to the end. What a server has sent before its connection broke counts, as servers
-/// close at once after an answer.
+/// Sends a four-letter word and reads to the end of the stream. Data received before an error
+/// counts as the response, because servers close immediately after responding.
 async fn answer_to(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     word: &str,
@@ -596,16 +602,16 @@ async fn answer_to(
 
 async fn send(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
-    // TLS may hold back what it was given.
+    // TLS may buffer the data.
     stream.flush().await
 }
 
-/// Why there is no answer: TLS has to tell what is behind an I/O error.
+/// Why no response arrived. An I/O error may still turn out to be a TLS failure.
 enum Broken {
     Known(DialError),
     Io {
         source: io::Error,
-        /// The length of the answer until then.
+        /// The number of response bytes received before the error.
         bytes: usize,
     },
 }
@@ -616,20 +622,20 @@ impl From<io::Error> for Broken {
     }
 }
 
-/// The beginning of an answer to `isro`, classified.
+/// The classification of a possibly partial response to `isro`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProbeAnswer {
     ReadWrite,
     NotReadWrite,
     Refused,
-    /// The beginning of one of the answers.
+    /// The input is a proper prefix of a known response.
     Incomplete,
     Other,
 }
 
 impl ProbeAnswer {
-    /// The beginnings of all answers that ZooKeeper has: it serves and takes writes; it has no
-    /// quorum and serves reads; it serves nothing (said in two ways); the word is not allowed.
+    /// The prefixes of all of ZooKeeper's responses: read-write; read-only without a quorum; not
+    /// serving (in two forms); and the word is not allowed.
     const ALL: [(&[u8], Self); 5] = [
         (b"rw", Self::ReadWrite),
         (b"ro", Self::NotReadWrite),

@@ -1,4 +1,4 @@
-//! The children of one znode, followed.
+//! Tracks the children of one znode.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -41,15 +41,17 @@ pub struct FollowedChildren {
     client: Client,
     path: String,
     names: BTreeSet<String>,
-    /// Of many names: the changes after this write are read, instead of all of them again.
+    /// Set for a znode with many children: only the changes after this point are read, instead of
+    /// the whole list.
     since: Option<Since>,
-    /// Fires when the names have to be read again; `None`: now.
+    /// Fires when the names must be read again. `None` means that a read is due now.
     watcher: Option<Watcher>,
-    /// The session of the last read is over: the next read is for the one after it, if there is one.
+    /// The session of the last read has ended. The next read needs a new session, if there is one.
     is_lost: bool,
 }
 
-/// The history leaves out what its reader was not to hear of, so it is only of use while the ACL stays.
+/// A position in the change history. The history omits events that the reader was not allowed to
+/// see, so the position is valid only while the ACL is unchanged.
 #[derive(Clone, Copy, Debug)]
 struct Since {
     zxid: Zxid,
@@ -155,7 +157,8 @@ impl FollowedChildren {
         Ok(change)
     }
 
-    /// Reads only who has come and gone, if the history tells.
+    /// Reads only the added and removed children from the history. Returns `None` if the parent was
+    /// recreated or its ACL has changed.
     async fn catch_up(&mut self, mut since: Since) -> Result<Option<ChildrenChange>, Error> {
         let watch = self.client.children_after(&self.path, "").limit(0).watch();
         let (page, watcher) = watch.await?;
@@ -189,7 +192,7 @@ impl FollowedChildren {
     }
 }
 
-/// The names, a watch for their changes, and where they are many the write to ask for those from.
+/// The names, a watch on them and, if there are many, the position from which to read changes.
 type Read = (BTreeSet<String>, Watcher, Option<Since>);
 
 async fn read(client: &Client, path: &str) -> Result<Read, Error> {
@@ -207,7 +210,7 @@ async fn read(client: &Client, path: &str) -> Result<Read, Error> {
 async fn list(client: &Client, path: &str) -> Result<Read, Error> {
     match client.children_after(path, "").watch().await {
         Ok((page, watcher)) if !page.more => Ok((page.names.into_iter().collect(), watcher, None)),
-        // What changes while the pages are read fires the watch, and is put right then.
+        // A change while the pages are being read fires the watch, and the next refresh applies it.
         Ok((page, watcher)) => {
             let since = Since {
                 zxid: client.last_zxid(),

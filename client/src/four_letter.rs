@@ -1,4 +1,4 @@
-//! Four-letter words: what a server says of itself, without a session.
+//! Four-letter words: status queries that need no session.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl FourLetterWords {
     /// Creates a client that uses plain TCP.
     #[must_use]
     pub fn new() -> Self {
-        // Of a name with several addresses, any may be asked.
+        // If a name has several addresses, any of them may be queried.
         let mut random = Randomness::system().generator();
         Self {
             dialer: Dialer::new(Vec::new(), &mut random),

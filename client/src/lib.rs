@@ -114,7 +114,7 @@
 //! To test a service against servers with injected faults, see the `quorate-testing` crate.
 
 #![warn(missing_docs)]
-// Says at each item which feature it takes.
+// Shows in the documentation which feature each item requires.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "blocking")]

@@ -1,9 +1,8 @@
-//! A session, as the client sees it: its requests in flight, its watches, and the next thing to
-//! send.
+//! The client's session state machine: requests in flight, watches, and what to send next.
 //!
-//! No I/O and no clock: bytes and moments come in, bytes and deadlines come out. The task in
-//! `task.rs` moves them. One request is answered for each that is sent, in the order of sending;
-//! anything else ends the connection.
+//! This module performs no I/O and reads no clock. The task in `task.rs` passes in bytes and
+//! timestamps, and acts on the bytes and deadlines that come out. Every request must get exactly
+//! one response, in request order; anything else closes the connection.
 
 mod one_watch;
 mod replies;
@@ -34,11 +33,13 @@ use crate::sasl::LoginFault;
 use crate::watch::End;
 use crate::watch::registry::{Interest, Registry, Sink, WatcherId};
 
-/// Bytes put into one write. More is sent when these are gone.
+/// The target size of one write. More requests are encoded once the buffer drains.
 const WRITE_BYTES: usize = 64 << 10;
-/// Requests under way on one connection. A server has bounds of its own, and stops reading there.
+/// The maximum number of requests in flight on one connection. A server has its own limits, at
+/// which it stops reading.
 const IN_FLIGHT_MAX: usize = 4096;
-/// Timeouts for which a server may leave all pings without an answer, however much else it sends.
+/// For how many session timeouts a server may leave all pings unanswered, even if it sends other
+/// data.
 const UNANSWERED_TIMEOUTS: u32 = 3;
 
 /// The settings of a new session.
@@ -46,9 +47,9 @@ const UNANSWERED_TIMEOUTS: u32 = 3;
 pub(crate) struct Settings {
     pub(crate) timeout: Duration,
     pub(crate) allow_read_only: bool,
-    /// The largest frame that servers take.
+    /// The largest frame that servers accept.
     pub(crate) frame_bytes_max: usize,
-    /// The largest that is taken from them.
+    /// The largest frame that the client accepts from a server.
     pub(crate) reply_bytes_max: usize,
 }
 
@@ -60,7 +61,7 @@ pub(crate) struct Granted {
     pub(crate) timeout: Duration,
 }
 
-/// Why a connection has to end.
+/// Why a connection must be closed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
     #[error("no data received from the server for {} ms", .0.as_millis())]
@@ -69,47 +70,49 @@ pub(crate) enum Broken {
     Protocol(String),
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// It has looked at none of the requests that it has not answered.
+    /// The server requires a login, and has processed none of the unanswered requests.
     #[error("{}", LoginFault::Required)]
     NotLetIn,
-    /// Not the connection only.
+    /// The session has ended, not only the connection.
     #[error("the session has ended")]
     Over(Over),
 }
 
-/// The result of an attempt to attach.
+/// The result of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attached {
     New,
     Resumed,
     ReadOnly,
-    /// The server knows no such session.
+    /// The server does not know the session.
     Expired,
-    /// The server does not do what it was asked for: nothing has changed.
+    /// The server did not grant the request. The session's state is unchanged.
     Refused(&'static str),
 }
 
-/// The state of the present connection.
+/// The state of the current connection.
 #[derive(Debug)]
 struct ConnectionState {
-    /// As granted on this connection, also by a read-only server.
+    /// The session timeout granted on this connection, possibly by a read-only server.
     timeout: Duration,
     last_heard: Instant,
-    /// Those that are not answered yet.
+    /// Pings that have no response yet.
     pings: VecDeque<Ping>,
     auths: VecDeque<Option<oneshot::Sender<Result<(), Error>>>>,
     set_watches: usize,
     last_ping: Instant,
-    /// Whether this server's answers to pings prove that the leader knows of them.
+    /// Whether this server's ping responses prove that the leader has seen the ping.
     proves_pings: bool,
-    /// Whether it has answered one. If that was a proof, it is Quorate.
+    /// Whether the server has answered a ping. If `proves_pings` is also set, the server is
+    /// Quorate.
     has_ponged: bool,
     /// The handshake has not extended the lease, so the first heartbeat is due immediately.
     has_resumed_unconfirmed: bool,
     next_xid: i32,
     /// Requests sent on this connection.
     requests: u64,
-    /// The number of the last one for a lasting watch: mostly there is none to look for.
+    /// The number of the last request for a persistent watch. In the common case that none is in
+    /// flight, this avoids a search.
     last_lasting: u64,
     window: Window,
 }
@@ -121,7 +124,7 @@ impl ConnectionState {
 
     fn take_xid(&mut self) -> Xid {
         let xid = Xid(self.next_xid);
-        // Negative numbers mean other things.
+        // Negative xids are reserved.
         self.next_xid = self.next_xid.checked_add(1).unwrap_or(1);
         xid
     }
@@ -147,7 +150,7 @@ impl ConnectionState {
 #[derive(Clone, Copy, Debug)]
 struct Ping {
     at: Instant,
-    /// The same on the lease clock.
+    /// The send time on the lease clock.
     sent: LeaseInstant,
     /// How many requests were sent before it.
     behind: u64,
@@ -157,15 +160,15 @@ struct Ping {
 #[derive(Debug)]
 struct InFlight {
     xid: Xid,
-    /// Counts those sent on this connection, from 1.
+    /// The request's position on this connection, starting at 1.
     number: u64,
     call: Call,
     at: Instant,
-    /// The same on the lease clock.
+    /// The send time on the lease clock.
     sent: LeaseInstant,
 }
 
-/// See the module.
+/// The state machine of a client session.
 #[derive(Debug)]
 pub(crate) struct Core {
     settings: Settings,
@@ -175,18 +178,18 @@ pub(crate) struct Core {
     waiting: VecDeque<Call>,
     in_flight: VecDeque<InFlight>,
     session: Option<Granted>,
-    /// Shared with callers: it must not be behind the answers that they have.
+    /// Shared with callers. Must never lag behind the responses that they have received.
     last_zxid: Arc<AtomicI64>,
     pub(crate) registry: Registry,
     identities: Vec<(String, Bytes)>,
     up: Option<ConnectionState>,
     pub(crate) lease: Lease,
-    /// The number of closeSession, once that was sent on this connection.
+    /// The xid of `closeSession`, once it was sent on this connection.
     close_xid: Option<Xid>,
-    /// A caller has asked to end the session, or the task.
+    /// Set when a caller has requested to close the session or stop the task.
     pub(crate) closing: Option<Closing>,
-    /// Watches that are not needed any more, and cannot be removed as long as another watch of the
-    /// same path is under way.
+    /// Watches that are no longer needed, but cannot be removed while another watch request for the
+    /// same path is in flight.
     stale: Vec<WatcherId>,
 }
 
@@ -225,18 +228,18 @@ impl Core {
         Zxid(self.last_zxid.load(Relaxed))
     }
 
-    /// The same for others, who see it before any answer that it came with.
+    /// Returns a shared handle to the last zxid, which is updated before a response is delivered.
     pub(crate) fn shared_last_zxid(&self) -> Arc<AtomicI64> {
         Arc::clone(&self.last_zxid)
     }
 
-    /// The granted timeout, or the one asked for.
+    /// Returns the granted session timeout, or the requested one if there is no session.
     pub(crate) fn timeout(&self) -> Duration {
         let granted = self.session.as_ref().map(|session| session.timeout);
         granted.unwrap_or(self.settings.timeout)
     }
 
-    /// The first request on a connection.
+    /// Builds the handshake request for a new connection.
     pub(crate) fn connect_request(&self) -> ConnectRequest {
         let session = self.session.as_ref();
         // Requesting less than was granted would let ZooKeeper shorten the lease, and its response may be lost.
@@ -251,7 +254,8 @@ impl Core {
         }
     }
 
-    /// The server's answer: connected, unless the session is gone.
+    /// Handles the server's handshake response. The core is connected afterwards, unless the
+    /// session has expired or the server refused it.
     pub(crate) fn attached(
         &mut self,
         now: Instant,
@@ -264,7 +268,7 @@ impl Core {
         let Some(id) = response.session_id.filter(|_| timeout > 0) else {
             return match asked_for {
                 None => Attached::Refused("the server did not grant a session"),
-                // Only a majority ends sessions.
+                // Only a quorum can expire a session.
                 Some(_) if read_only => {
                     Attached::Refused("the server is read-only and does not know the session")
                 }
@@ -279,7 +283,7 @@ impl Core {
         let timeout = Duration::from_millis(timeout);
         let resumed = asked_for == Some(id);
         let is_unconfirmed = resumed && self.queue.locks.any();
-        // No other server knows a session of a read-only server.
+        // A read-only server's session is unknown to all other servers, so do not store it.
         if !read_only {
             self.session = Some(Granted {
                 id,
@@ -314,8 +318,7 @@ impl Core {
         }
     }
 
-    /// Writes the requests that come before all else on a new connection: credentials, then
-    /// watches.
+    /// Writes the first requests of a new connection: credentials, then watches.
     pub(crate) fn write_preamble(
         &mut self,
         now: LeaseInstant,
@@ -330,11 +333,11 @@ impl Core {
             up.auths.push_back(None);
             write_auth(out, scheme, proof).map_err(|error| bad_request(&target, &error))?;
         }
-        // Before any message of the server on this connection.
+        // Record the gap before any event arrives on this connection.
         self.registry.note_gap(last_zxid);
         let bytes_max = self.settings.frame_bytes_max / 2;
         for request in self.registry.requests(last_zxid, bytes_max) {
-            // The older request is known to older servers as well.
+            // Prefer `SetWatches`, which older servers also support.
             let is_new =
                 !(request.persistent.is_empty() && request.persistent_recursive.is_empty());
             let request = if is_new {
@@ -351,7 +354,7 @@ impl Core {
             write_request(out, Xid::SET_WATCHES, &request)
                 .map_err(|error| bad_request(&target, &error))?;
         }
-        // Whether answers to pings prove anything is known from the first on.
+        // Ping immediately: the first response shows whether this server's pings confirm the lease.
         up.pings.push_back(Ping {
             at: up.last_ping,
             sent: now,
@@ -360,7 +363,7 @@ impl Core {
         write_ping(out).map_err(|error| bad_request(&target, &error))
     }
 
-    /// Takes in what the queue has.
+    /// Takes all pending work from the request queue.
     pub(crate) fn accept(&mut self, out: &mut BytesMut) {
         let mut inbox = std::mem::take(&mut self.inbox);
         self.queue.take(&mut inbox);
@@ -376,10 +379,10 @@ impl Core {
                     match &mut self.up {
                         Some(up) => {
                             up.auths.push_back(Some(reply));
-                            // Its length was checked when it was made.
+                            // The length was checked when the request was created.
                             write_auth(out, &scheme, &proof).ok();
                         }
-                        // Said first of all on the next connection.
+                        // The credentials are sent first on the next connection.
                         None => drop(reply.send(Ok(()))),
                     }
                     self.remember(scheme, proof);
@@ -390,7 +393,7 @@ impl Core {
         self.inbox = inbox;
     }
 
-    /// Keeps credentials for later connections, each once.
+    /// Stores credentials for later connections, without duplicates.
     fn remember(&mut self, scheme: String, proof: Bytes) {
         let identity = (scheme, proof);
         if !self.identities.contains(&identity) {
@@ -398,10 +401,10 @@ impl Core {
         }
     }
 
-    /// Puts requests into `out`, as many as make one write.
+    /// Encodes waiting requests into `out`, up to the size of one write.
     pub(crate) fn write(&mut self, now: Instant, sent: LeaseInstant, out: &mut BytesMut) {
         let Some(up) = &mut self.up else { return };
-        // Nothing is answered behind the end of the session.
+        // The server answers nothing after `closeSession`.
         if self.waiting.is_empty() || out.len() >= WRITE_BYTES || self.close_xid.is_some() {
             return;
         }
@@ -457,18 +460,18 @@ impl Core {
         }
     }
 
-    /// The number that the next answer has to carry.
+    /// Returns the xid that the next response must carry.
     #[cfg(feature = "fuzzing")]
     pub(crate) fn due_xid(&self) -> Option<i32> {
         self.in_flight.front().map(|flight| flight.xid.0)
     }
 
-    /// Whether there is nothing to wait for any more.
+    /// Returns true if no request is waiting or in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Reads what has come.
+    /// Processes all complete frames in `input`.
     pub(crate) fn read(&mut self, now: Instant, input: &mut BytesMut) -> Result<(), Broken> {
         let Some(up) = &mut self.up else {
             return Ok(());
@@ -489,7 +492,7 @@ impl Core {
         read
     }
 
-    /// The latest time for the next call of [`Core::tick`].
+    /// Returns the deadline for the next call of [`Core::tick`].
     pub(crate) fn next_tick(&self, now: Instant) -> Instant {
         match &self.up {
             Some(up) => {
@@ -508,10 +511,12 @@ impl Core {
         }
     }
 
-    /// If a ping is unanswered, returns since when nothing has arrived, and how long a lock holder should tolerate that.
+    /// If a ping is unanswered, returns when the silence began and how long a lock holder should
+    /// tolerate it.
     ///
-    /// A ping is sent at most a sixth of the timeout after the last confirmation, and work is stopped at two thirds. Waiting a
-    /// quarter leaves another quarter for the move. A new connection gets twice as long, so that failed moves back off.
+    /// A ping is sent at most a sixth of the timeout after the last confirmation, and work is
+    /// stopped at two thirds. Waiting a quarter leaves another quarter for failing over. A new
+    /// connection gets twice as long, so that unsuccessful failovers back off.
     pub(crate) fn silence(&self) -> Option<(Instant, Duration)> {
         let up = self.up.as_ref()?;
         let since = up.pings.front()?.at.max(up.last_heard);
@@ -523,8 +528,9 @@ impl Core {
         self.up.as_ref().is_some_and(ConnectionState::is_zookeeper) && self.queue.locks.any()
     }
 
-    /// A third of the timeout, as ZooKeeper's clients: one may get lost. A sixth while a lease depends on it, and a twelfth
-    /// if its confirmations need a write.
+    /// Returns the ping interval: a third of the timeout, as in ZooKeeper's clients, so that one
+    /// ping may be lost. It is a sixth while a lease depends on the session, and a twelfth if
+    /// confirming the lease needs a write.
     fn ping_interval(&self, up: &ConnectionState) -> Duration {
         if up.has_resumed_unconfirmed && up.is_zookeeper() {
             return Duration::ZERO;
@@ -574,7 +580,7 @@ impl Core {
                 sent,
                 behind,
             });
-            // It has no field that could be too long.
+            // Cannot fail: a ping has no variable-length field.
             write_ping(out).ok();
             self.lease.sent(sent);
             if self.queue.is_lease_kept() {
@@ -584,7 +590,8 @@ impl Core {
         Ok(())
     }
 
-    /// A `sync` or an empty transaction, to prove what a ping does not. It bypasses the queue, so that load cannot delay it.
+    /// Sends a `sync` or a no-op transaction to confirm the lease if pings do not. The request
+    /// bypasses the queue, so that load cannot delay it.
     fn heartbeat(&mut self, now: Instant, sent: LeaseInstant, out: &mut BytesMut) {
         let path = "/".to_owned();
         let request = match self.confirms_by_writes() {
@@ -592,7 +599,7 @@ impl Core {
             true => Request::Multi(vec![MultiOp::Check(Check { path, version: -1 })]),
             false => Request::Sync(PathOnly { path }),
         };
-        // Nothing is answered behind the end of the session.
+        // The server answers nothing after `closeSession`.
         let is_needed = |up: &&mut ConnectionState| !up.proves_pings && self.close_xid.is_none();
         let Some(up) = self.up.as_mut().filter(is_needed) else {
             return;
@@ -629,8 +636,8 @@ impl Core {
         self.queue.release(released);
     }
 
-    /// The connection is gone. Requests that may be repeated will be; the outcome of the others is
-    /// unknown.
+    /// Handles the loss of the connection. Retryable requests are queued again; other requests in
+    /// flight fail with an unknown outcome.
     pub(crate) fn lost(&mut self, now: Instant) {
         if self.up.take().is_none() {
             return;
@@ -645,13 +652,13 @@ impl Core {
                 && call.may_repeat
                 && !call.is_abandoned()
             {
-                // Its time counts from the first loss on: the request itself may be what servers do
-                // not survive, or do not answer.
+                // The timeout runs from the first connection loss, because the request itself may
+                // be what crashes or stalls the servers.
                 if !call.was_sent {
                     call.send_by = Some(now + wait_limit);
                 }
                 call.was_sent = true;
-                // The server may have had the watch, and later writes with it.
+                // The server may have registered the watch, so events for later writes may be lost.
                 if let Some(Sink::Stream(queue)) = call.interest.as_ref().map(|it| &it.sink) {
                     queue.push_gap(last_zxid);
                 }
@@ -672,7 +679,7 @@ impl Core {
         self.fail_late(now);
     }
 
-    /// No server lets the client in: what waits fails, and the session goes on.
+    /// Fails all waiting requests because no server accepts the login. The session continues.
     pub(crate) fn refuse(&mut self, fault: LoginFault) {
         let mut released = Released::default();
         for call in self.waiting.drain(..) {
@@ -683,7 +690,7 @@ impl Core {
         self.queue.release(released);
     }
 
-    /// The session is over: everything under way fails. With `goes_on` there will be another one.
+    /// Ends the session and fails all pending requests. If `goes_on` is set, a new session follows.
     pub(crate) fn over(&mut self, over: Over, goes_on: bool) {
         self.up = None;
         self.stale.clear();
@@ -739,20 +746,20 @@ impl Core {
         self.session = None;
     }
 
-    /// Ends the session, after all earlier requests.
+    /// Writes `closeSession` after all earlier requests.
     pub(crate) fn write_close(&mut self, out: &mut BytesMut) {
         if let Some(up) = &mut self.up {
             let xid = Xid(up.next_xid);
             put_request(out, xid, OpCode::CloseSession, &[]);
             self.close_xid = Some(xid);
-            // Others have its locks before the answer is here.
+            // Other clients can acquire this session's locks before the response arrives.
             self.lease.end();
         }
     }
 }
 
 impl Call {
-    /// A request without a caller, and without a meaning on another connection.
+    /// Creates a request that has no caller and is not retried on another connection.
     fn in_background(target: Target, op: OpCode, body: Bytes) -> Self {
         Self {
             target,
@@ -768,7 +775,8 @@ impl Call {
         }
     }
 
-    /// The connection was lost now. Of a call that was sent already the time goes on.
+    /// Restarts the reconnect timeout after a connection loss. A call that was already sent keeps
+    /// its deadline.
     pub(crate) fn wait_from(&mut self, now: Instant) {
         if !self.was_sent {
             self.send_by = self.wait_limit.map(|wait_limit| now + wait_limit);
@@ -802,7 +810,8 @@ impl Call {
     }
 }
 
-/// Two thirds of the timeout, as ZooKeeper's clients: what is left is for another server.
+/// Returns the read timeout: two thirds of the session timeout, as in ZooKeeper's clients. The last
+/// third is for connecting to another server.
 fn silence_max(up: &ConnectionState) -> Duration {
     up.timeout * 2 / 3
 }
