@@ -1,8 +1,9 @@
-//! The Raft library's handle. What the library says of itself is read here, and nowhere else.
+//! The handle to the Raft library. This is the only module that reads the library's metrics.
 //!
-//! Who leads is the library's own belief here: a leader that is cut off takes itself for the leader until it hears of
-//! another, and a follower that is cut off stands by the last. What goes through the library may go by that, as the
-//! library refuses what it must. All else asks [`super::quorum_contact`].
+//! Leadership here is the library's own unconfirmed view: a partitioned leader considers itself the
+//! leader until it learns of another, and a partitioned follower keeps its last leader. Operations
+//! that go through the library may rely on that view, because the library rejects them when
+//! necessary. All other code uses [`super::quorum_contact`].
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -22,10 +23,11 @@ use super::leadership::Leadership;
 use super::types::{LogId, Membership, StoredMembership, TypeConfig, Vote};
 use crate::system::tasks;
 
-/// A server that is so few entries behind counts as caught up: it needs only a moment for them.
+/// A server that lags by at most this many entries counts as caught up, since it can replicate them
+/// quickly.
 const LAG_MAX: u64 = 4096;
 
-/// Clones share one instance of the library.
+/// A handle to the Raft library. Clones share one instance.
 #[derive(Clone)]
 pub(crate) struct Raft {
     library: openraft::Raft<TypeConfig, Applier>,
@@ -40,7 +42,7 @@ impl Deref for Raft {
     }
 }
 
-/// What the library says at one moment of the ensemble.
+/// The Raft library's view of the ensemble at one instant.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     pub(crate) server: u64,
@@ -72,7 +74,7 @@ impl View {
         }
     }
 
-    /// The newest term that this server knows.
+    /// Returns the latest term known to this server.
     pub(crate) fn term(&self) -> u64 {
         self.vote.leader_id.term
     }
@@ -81,7 +83,7 @@ impl View {
         self.membership.membership()
     }
 
-    /// The entry that set the membership.
+    /// Returns the ID of the entry that set the newest membership.
     pub(crate) fn set_at(&self) -> Option<LogId> {
         *self.membership.log_id()
     }
@@ -102,7 +104,8 @@ impl View {
         !servers.is_empty() && self.voter_sets().iter().all(is_majority)
     }
 
-    /// Whether `server` has its vote. While it is being given, a majority without it is needed as well.
+    /// Returns true if `server` is in every voter set. During its promotion this is false, because
+    /// a majority of the old voters is still required.
     pub(crate) fn has_vote(&self, server: u64) -> bool {
         let sets = self.voter_sets();
         !sets.is_empty() && sets.iter().all(|voters| voters.contains(&server))
@@ -114,12 +117,13 @@ impl View {
         matches!(self.voter_sets(), [old, new] if new.contains(&server) && !old.contains(&server))
     }
 
-    /// The voters; during a change the old ones and the new ones, and a majority of each is needed.
+    /// Returns the voter sets: one normally, or the old and the new set during a membership change.
+    /// A quorum needs a majority of each.
     pub(crate) fn voter_sets(&self) -> &[BTreeSet<u64>] {
         self.members().get_joint_config()
     }
 
-    /// All members but this server.
+    /// Returns all members except this server.
     pub(crate) fn others(&self) -> BTreeSet<u64> {
         let servers = self.members().nodes().map(|(server, _)| *server);
         servers.filter(|server| *server != self.server).collect()
@@ -132,27 +136,29 @@ impl View {
             .all(|it| it.membership().voter_ids().eq([self.server]))
     }
 
-    /// Whether the membership is committed, and no change of it is under way.
+    /// Returns true if the newest membership is committed and is not a joint configuration.
     pub(crate) fn is_in_force(&self) -> bool {
         self.set_at() == self.committed && self.members().get_joint_config().len() == 1
     }
 }
 
-/// Changes of role, leader and members.
+/// A subscription to changes of role, leader and membership.
 pub(crate) struct Changes(watch::Receiver<()>);
 
 impl Changes {
-    /// Resolves after a change since the last call; `false` if the library has ended. Cancel safe.
+    /// Waits for a change since the last call. Returns false if the library has stopped. Cancel
+    /// safe.
     pub(crate) async fn next(&mut self) -> bool {
         self.0.changed().await.is_ok()
     }
 }
 
-/// Changes of all that the library measures.
+/// A subscription to changes of any of the library's metrics.
 pub(crate) struct Steps(WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>);
 
 impl Steps {
-    /// Resolves after a change since the last call; `false` if the library has ended. Cancel safe.
+    /// Waits for a change since the last call. Returns false if the library has stopped. Cancel
+    /// safe.
     pub(crate) async fn next(&mut self) -> bool {
         self.0.changed().await.is_ok()
     }
@@ -200,7 +206,7 @@ impl Raft {
         }
     }
 
-    /// Changes of what [`Raft::view`] returns.
+    /// Subscribes to changes of [`Raft::view`].
     pub(crate) fn changes(&self) -> Changes {
         Changes(self.view_changes.clone())
     }
@@ -220,7 +226,7 @@ impl Raft {
 
     /// Waits for a leader or term other than `known`. Returns `None` when the library has ended. Cancel safe.
     pub(crate) async fn leadership_after(&self, known: Leadership) -> Option<Leadership> {
-        // Subscribed before the first look, so that no change is missed.
+        // Subscribe before the first check, so that no change is missed.
         let mut changes = self.changes();
         loop {
             let now = self.leadership();
@@ -233,7 +239,7 @@ impl Raft {
         }
     }
 
-    /// Resolves when there is a leader other than now. Cancel safe.
+    /// Resolves when a leader other than the current one is known. Cancel safe.
     pub(crate) async fn new_leader(&self) {
         let leader = || self.server_metrics().borrow_watched().current_leader;
         let mut changes = self.changes();
@@ -251,12 +257,13 @@ impl Raft {
         self.metrics().borrow_watched().clone().into()
     }
 
-    /// Changes of what [`Raft::logs`] returns: with every batch of entries.
+    /// Subscribes to changes of [`Raft::logs`], which occur with every batch of entries.
     pub(crate) fn steps(&self) -> Steps {
         Steps(self.metrics())
     }
 
-    /// When this leader has sent the newest heartbeat or entry that a majority has answered, if any.
+    /// Returns the send time of this leader's latest heartbeat or entry that a majority has
+    /// acknowledged.
     pub(crate) fn acknowledged_at(&self) -> Option<InstantOf<TypeConfig>> {
         let metrics = self.metrics();
         let now = metrics.borrow_watched();
@@ -298,7 +305,7 @@ impl Raft {
         self.handle_transfer_leader(request).await.is_ok()
     }
 
-    /// Why the library has stopped, if it has failed.
+    /// Returns the fatal error that stopped the library, if any.
     pub(crate) fn failure(&self) -> Option<String> {
         let metrics = self.metrics();
         let now = metrics.borrow_watched();
@@ -315,7 +322,7 @@ fn leadership_of(now: &RaftServerMetrics<TypeConfig>) -> Leadership {
     }
 }
 
-/// How far the logs are at one moment: this server's, and as the leader also those of the others.
+/// Log positions at one instant: this server's and, on the leader, those of its peers.
 pub(crate) struct Logs(RaftMetrics<TypeConfig>);
 
 impl From<RaftMetrics<TypeConfig>> for Logs {
@@ -329,8 +336,8 @@ impl Logs {
         self.0.state == ServerState::Leader
     }
 
-    /// Whether this server leads, and has applied all of its log with an entry of its own term. That entry follows
-    /// all older ones.
+    /// Returns true if this server leads and has applied its entire log, including an entry of its
+    /// own term. That entry follows all entries of earlier terms.
     pub(crate) fn leads_and_has_applied_all(&self) -> bool {
         let applied = self.0.last_applied;
         self.leads()
@@ -353,7 +360,7 @@ impl Logs {
         self.0.snapshot.map(|id| id.index)
     }
 
-    /// Whether this server has voted for a leader that was elected.
+    /// Returns true if this server's current vote is for an elected leader.
     pub(crate) fn knows_a_vote(&self) -> bool {
         self.0.vote.committed
     }
@@ -372,14 +379,14 @@ impl Logs {
         }
     }
 
-    /// How many entries a server is behind.
+    /// Returns the number of entries by which `server` is behind.
     pub(crate) fn lag(&self, server: u64) -> Option<u64> {
         let last = self.0.last_log_index.unwrap_or(0);
         self.matched(server)
             .map(|matched| last.saturating_sub(matched))
     }
 
-    /// Whether a server has practically all entries.
+    /// Returns true if `server` lags by at most `LAG_MAX` entries.
     pub(crate) fn caught_up(&self, server: u64) -> bool {
         self.lag(server).is_some_and(|entries| entries <= LAG_MAX)
     }

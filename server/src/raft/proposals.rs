@@ -1,25 +1,27 @@
-//! Writes of this server's clients on their way to the log. Each gets there exactly once.
+//! The queue of writes from this server's clients. Each write reaches the log exactly once.
 //!
-//! A write stays here until it is applied. One task ([`super::forwarding`]) sends the writes to the
-//! leader, in the order in which they came. When the leader changes or the connection to it breaks,
-//! it is unknown which of the writes under way are in the log. So a new *epoch* begins: the first
-//! thing sent is a marker, a command like any other. Once the marker is applied here, no write of
-//! an older epoch can be applied any more:
+//! A write stays queued until it is applied. One task ([`super::forwarding`]) sends the writes to
+//! the leader in arrival order. After a leader change or a lost connection, it is unknown which
+//! in-flight writes are in the log, so a new *epoch* begins. An epoch first sends a marker, which
+//! is an ordinary command. Once the marker is applied locally, no write from an older epoch can be
+//! applied:
 //!
-//! - within a term, the leader appends in the order in which it receives, and takes one stream of a
-//!   server at a time, so everything sent before the marker is before it in the log or nowhere;
-//! - across terms, each write names the term that it is meant for, and no other leader appends it.
-//!   The first entry of a new term therefore serves as the marker, and none is sent.
+//! - Within a term, the leader appends writes in the order received and accepts one stream per
+//!   server at a time. Every write sent before the marker thus either precedes it in the log or is
+//!   never appended.
+//! - Across terms, each write carries its intended term, and no other leader appends it. The first
+//!   entry of a new term therefore serves as the marker, and none is sent.
 //!
-//! Then the rest is sent again, in order, and clients notice only a pause. As a second line of
-//! defence the state ignores a command that is not the next one of its connection.
+//! The remaining writes are then resent in order, and clients notice only a pause. As a second line
+//! of defence, the state machine ignores a command that is out of sequence for its connection.
 //!
-//! A write of etcd's API has no session that would end. It is sent only while its caller waits: one who was told of a
-//! timeout goes on at another server, and the old write would undo what it has done since, such as taking a lock.
-//! For the same reason, the leader rejects writes that an outage has delayed (`peers/reports.rs`).
+//! An etcd write has no session whose end would cancel it, so it is sent only while its caller
+//! waits. A caller that has timed out continues on another server, and the stale write could undo
+//! its later work, such as taking a lock. For the same reason, the leader rejects writes that an
+//! outage has delayed (`peers/reports.rs`).
 //!
-//! The number and size of the writes are bounded by [`ProposalBudget`]. Room is given back here,
-//! when a write is applied.
+//! [`ProposalBudget`] bounds the number and size of the writes. This module releases a write's
+//! share of the budget when the write is applied.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -33,7 +35,7 @@ use tokio::sync::futures::Notified;
 use crate::replica::budget::ProposalBudget;
 use crate::traffic::fairness::Ticket;
 
-/// Most bytes to send at once, unless one command is larger.
+/// Maximum size of a batch, unless a single command is larger.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// Writes that are proposed and not yet applied.
@@ -41,7 +43,7 @@ const BATCH_BYTES_MAX: usize = 1024 * 1024;
 pub struct Proposals {
     budget: Arc<ProposalBudget>,
     inner: Mutex<Inner>,
-    /// There is something to send, or a new epoch is needed.
+    /// Signalled when there are commands to send or a new epoch is needed.
     work: Notify,
 }
 
@@ -49,12 +51,13 @@ pub struct Proposals {
 struct Inner {
     /// In order of arrival.
     pending: VecDeque<Pending>,
-    /// This epoch has sent so many, from the front.
+    /// The number of writes at the front of `pending` that this epoch has sent.
     sent: usize,
-    /// Older epochs have sent so many, from the front, and these may still be applied.
+    /// The number of writes at the front of `pending` that older epochs have sent and that may
+    /// still be applied.
     doubtful: usize,
     epoch: u64,
-    /// Nothing that older epochs have sent can be applied any more.
+    /// True once no write sent by an older epoch can be applied.
     settled: bool,
     /// A write was lost although the connection seems to work.
     broken: bool,
@@ -65,16 +68,16 @@ struct Pending {
     connection: u64,
     sequence: u64,
     command: Bytes,
-    /// Lives while the caller waits, if the write is for no longer.
+    /// Set for a write that must not be sent after its caller stops waiting.
     caller: Option<Weak<()>>,
-    /// Its connection's share of the write path.
+    /// The connection's share of the write path.
     ticket: Option<Ticket>,
 }
 
 /// The next step of the forwarding task.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Send these.
+    /// Send these commands.
     Send(Vec<Bytes>),
     /// Wait for [`Proposals::work`].
     Wait,
@@ -91,12 +94,13 @@ impl Proposals {
         }
     }
 
-    /// Adds a command that has been admitted. Those of one connection must come in their order.
+    /// Queues an admitted command. Each connection must push its commands in sequence order.
     pub fn push(&self, connection: u64, sequence: u64, command: Bytes) {
         self.push_for(None, connection, sequence, command, None);
     }
 
-    /// The same, of one that is not to be sent once its `caller` is gone.
+    /// Queues an admitted command that is dropped instead of sent once its `caller`, if any, is
+    /// gone.
     pub(crate) fn push_for(
         &self,
         caller: Option<Weak<()>>,
@@ -113,7 +117,7 @@ impl Proposals {
             caller,
             ticket,
         });
-        // If others wait before it, the task knows already.
+        // If earlier commands are still unsent, the task has already been notified.
         let is_first = inner.pending.len() == inner.sent + 1;
         drop(inner);
         if is_first {
@@ -132,7 +136,7 @@ impl Proposals {
         (inner.epoch, !inner.settled)
     }
 
-    /// The marker of an epoch of this run was applied.
+    /// Records that the marker which this process sent for `epoch` was applied.
     pub fn on_marker(&self, epoch: u64) {
         let mut inner = self.inner.lock();
         if epoch == inner.epoch && !inner.settled {
@@ -143,12 +147,12 @@ impl Proposals {
         }
     }
 
-    /// These commands of this run were applied without effect, as each was not the next one of its
-    /// connection. Returns the connections that can never go on.
+    /// Handles commands from this process that were applied without effect because they were out of
+    /// sequence. Returns the connections that cannot recover.
     ///
-    /// If an earlier command of the connection is still pending, it was lost on the way, and both
-    /// are sent again. In an unsettled epoch nothing follows: commands of older epochs are expected
-    /// to have no effect.
+    /// If an earlier command of the connection is still pending, it was lost in transit, and both
+    /// are resent. An unsettled epoch ignores the report, since commands from older epochs are
+    /// expected to have no effect.
     pub fn on_void(&self, origins: &[Origin]) -> Vec<u64> {
         let mut hopeless = Vec::new();
         let mut inner = self.inner.lock();
@@ -180,7 +184,7 @@ impl Proposals {
     /// Stops counting these commands as in flight on their connections. Call it before their responses are sent.
     pub(super) fn on_committed(&self, origins: impl Iterator<Item = Origin>) {
         let mut inner = self.inner.lock();
-        // The log has them in the order of the queue.
+        // The commands appear in the log in queue order.
         let mut from = 0;
         for origin in origins {
             let wanted = (origin.connection.number, origin.sequence);
@@ -196,7 +200,7 @@ impl Proposals {
         }
     }
 
-    /// These commands of this run were applied.
+    /// Removes this process's applied commands from the queue and releases their budget.
     pub fn on_applied(&self, origins: &[Origin]) {
         let mut inner = self.inner.lock();
         let pending = origins
@@ -209,20 +213,20 @@ impl Proposals {
         self.release(freed);
     }
 
-    /// Forgets everything: the state was replaced, and it is unknown which writes are in it.
+    /// Drops all pending writes after the state was replaced, since it is unknown which of them the
+    /// new state contains.
     pub fn clear(&self) {
         let mut inner = self.inner.lock();
         let freed = std::mem::take(&mut inner.pending);
         inner.sent = 0;
         inner.doubtful = 0;
-        // The marker may be in that state, and is not waited for.
+        // The new state may already include the marker, so do not wait for it.
         inner.settled = true;
         drop(inner);
         self.release(freed);
         self.work.notify_one();
     }
 
-    /// Gives back the room that these have taken.
     fn release(&self, freed: impl IntoIterator<Item = Pending>) {
         let commands = freed.into_iter();
         self.budget
@@ -268,8 +272,8 @@ impl Proposals {
         }
     }
 
-    /// The oldest command under way, or the marker before it. If it stays the same, nothing is
-    /// being applied.
+    /// Returns the connection and sequence number of the oldest command that is in flight or
+    /// waiting for the marker. An unchanged result means that no progress is being made.
     pub fn front(&self) -> Option<(u64, u64)> {
         let inner = self.inner.lock();
         let waits = inner.sent > 0 || !inner.settled;
@@ -280,7 +284,7 @@ impl Proposals {
             .map(|first| (first.connection, first.sequence))
     }
 
-    /// Resolves when [`Proposals::next`] may have something new. Cancel safe.
+    /// Resolves when the result of [`Proposals::next`] may have changed. Cancel safe.
     pub fn work(&self) -> Notified<'_> {
         self.work.notified()
     }
@@ -366,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_before_is_sent_again_only_after_the_marker_and_only_if_not_applied() {
+    fn only_unapplied_writes_are_resent_and_only_after_the_marker() {
         let (proposals, budget) = proposals();
         for sequence in 0..3 {
             push(&proposals, &budget, 1, sequence);
@@ -389,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_while_the_marker_is_under_way_waits_behind_what_was_there() {
+    fn writes_pushed_while_the_marker_is_in_flight_follow_earlier_writes() {
         let (proposals, budget) = proposals();
         push(&proposals, &budget, 1, 0);
         proposals.begin_epoch();
@@ -440,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn doubt_outlasts_an_epoch_whose_marker_never_came() {
+    fn writes_stay_in_doubt_across_an_epoch_whose_marker_was_lost() {
         let (proposals, budget) = proposals();
         push(&proposals, &budget, 1, 0);
         proposals.begin_epoch();
@@ -452,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_noticed_by_what_was_void_behind_it() {
+    fn a_void_command_after_a_lost_one_triggers_a_new_epoch() {
         let (proposals, budget) = proposals();
         push(&proposals, &budget, 1, 0);
         push(&proposals, &budget, 1, 1);
@@ -470,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_with_nothing_to_fill_its_gap_is_given_up() {
+    fn a_connection_with_an_unfillable_sequence_gap_is_dropped() {
         let (proposals, budget) = proposals();
         push(&proposals, &budget, 1, 5);
         push(&proposals, &budget, 2, 0);
@@ -483,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_given_back_once_for_each_command() {
+    fn budget_is_released_once_per_command() {
         let (proposals, budget) = proposals();
         push(&proposals, &budget, 1, 0);
         push(&proposals, &budget, 1, 1);

@@ -1,14 +1,18 @@
-//! Whether there is a majority: one answer for reads, clients, health, metrics, the log and the next election.
+//! Tracks contact with a majority. Reads, client admission, health, metrics, logging and elections
+//! all use this one source.
 //!
-//! It is told of answered heartbeats, of closed connections, of what another leader sends, and of read indexes that were
-//! confirmed. It has no clock: whoever tells or asks says when, and what the Raft library says of leader and members.
+//! The inputs are heartbeat responses, closed connections, messages from another leader and
+//! confirmed read indexes. The module has no clock: callers pass the time and the Raft library's
+//! view of the leader and membership.
 //!
-//! The Raft library keeps answers as well, but may take a follower's answer to an older request for one to a newer request
-//! that ends at the same entry. After a pause a leader that was replaced could so confirm a read with an answer from
-//! before, and show what is no longer so. Here each answer counts for its own heartbeat.
+//! The Raft library also tracks responses, but may attribute a follower's response to a newer
+//! request that ends at the same entry. After a pause, a deposed leader could then confirm a read
+//! with an old response and return stale data. Here, each response counts only for its own
+//! heartbeat.
 //!
-//! A connection that closes takes a follower away at once, and no majority: a network that resets connections would
-//! otherwise have the leader give all sessions their whole timeout again, each time that it is called one anew.
+//! A closed connection immediately marks its follower as out of contact, but does not invalidate
+//! the majority. Otherwise, on a network that resets connections, the leader would restart all
+//! session timeouts each time it was reconfirmed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -24,20 +28,22 @@ use super::timings::confirmed_within;
 
 /// Confirmed read indexes that are remembered until they are applied. At the limit, the newest one is replaced.
 const UNAPPLIED_MAX: usize = 64;
-/// Of those that were requested within this fraction of the isolation limit, only the first and the last are remembered.
+/// Of the read indexes requested within this fraction of the isolation limit, only the first and
+/// the last are remembered.
 const SPACING_PER_LIMIT: u32 = 16;
 
-/// What one server knows of its majority.
+/// One server's record of its contact with a majority.
 #[derive(Debug)]
 pub(crate) struct QuorumContact {
     /// How long clients are served without a majority.
     pub(crate) isolation_limit: Duration,
-    /// How old an answer may be that says who leads, and who is there.
+    /// Maximum age of a response that still confirms leadership or a follower's liveness.
     confirmed_within: Duration,
-    /// Each server's newest answer to a heartbeat.
+    /// Each server's latest heartbeat response.
     answered: Mutex<BTreeMap<u64, Answer>>,
     pub(crate) confirmations: Confirmations,
-    /// What another leader has sent last. Each batch of entries notes it, so without a lock.
+    /// The time of the last message from another leader. Lock-free, because every batch of entries
+    /// updates it.
     leader: Latest,
     /// The last moment at which a majority followed some leader. It survives a change of role.
     majority: Latest,
@@ -53,7 +59,7 @@ struct Answer {
     asked_at: Instant,
     /// The estimated round trip to the follower.
     round_trip: Duration,
-    /// Whether its connection is still open.
+    /// Whether the heartbeat connection is still open.
     is_open: bool,
 }
 
@@ -71,7 +77,8 @@ impl QuorumContact {
         }
     }
 
-    /// A follower has answered a heartbeat of `term`, and follows this leader.
+    /// Records a follower's response to a heartbeat of `term`, which shows that it follows this
+    /// leader.
     pub(crate) fn on_answer(
         &self,
         server: u64,
@@ -88,23 +95,25 @@ impl QuorumContact {
         self.answered.lock().insert(server, answer);
     }
 
-    /// The connection for heartbeats to a follower has ended.
+    /// Records that the heartbeat connection to a follower has closed.
     pub(crate) fn on_closed(&self, server: u64) {
         if let Some(answer) = self.answered.lock().get_mut(&server) {
             answer.is_open = false;
         }
     }
 
-    /// Another leader has sent something that this server accepts.
+    /// Records that this server has accepted a message from another leader.
     pub(crate) fn on_leader(&self, now: Instant) {
         self.leader.note(now);
     }
 
-    /// Another leader has confirmed the read index `index`. It counts as contact once it is applied here, because
-    /// contact bounds how stale this server's reads are.
+    /// Records that another leader has confirmed the read index `index`. The index counts as
+    /// contact only once it is applied locally, because contact bounds the staleness of this
+    /// server's reads.
     pub(crate) fn on_confirmed(&self, index: u64, asked_at: Instant) {
         let mut unapplied = self.unapplied.lock();
-        // On a server that lags, the remembered ones must cover the whole limit, however often clients request them.
+        // On a lagging server, the remembered indexes must span the whole isolation limit, however
+        // often clients request them.
         if let Some((_, earlier)) = unapplied.iter().nth_back(1)
             && asked_at < *earlier + self.isolation_limit / SPACING_PER_LIMIT
         {
@@ -132,20 +141,21 @@ impl QuorumContact {
         });
     }
 
-    /// This server has applied everything that a majority had committed at `asked_at`.
+    /// Records that this server has applied everything that was committed at `asked_at`.
     pub(crate) fn on_read_index(&self, asked_at: Instant) {
         self.majority.note(asked_at);
     }
 
-    /// The newest moment since which a majority is certain to have followed this server as the leader. `None` if it does
-    /// not lead, or if too few have answered.
+    /// Returns the latest time at which a majority is known to have followed this server as leader.
+    /// Returns `None` if this server does not lead or too few voters have responded.
     pub(crate) fn followed_since(&self, raft: &View, now: Instant) -> Option<Instant> {
         let followed = self.of_majority(raft, now, |answer| answer.asked_at)?;
         self.majority.note(followed);
         Some(followed)
     }
 
-    /// The moment from which an answer ages. It is a round trip old when it arrives, so it counts for at least two.
+    /// Returns the time from which a response's age is measured. A response is already one round
+    /// trip old on arrival, so it stays valid for at least two.
     fn fresh_at(&self, answer: &Answer) -> Instant {
         answer.asked_at + (2 * answer.round_trip).saturating_sub(self.confirmed_within)
     }
@@ -159,7 +169,8 @@ impl QuorumContact {
             .unwrap_or_default()
     }
 
-    /// The newest `moment` that the answers of a majority have reached in this leader's term.
+    /// Returns the latest time that `moment` reaches for a majority of the responses in this
+    /// leader's term.
     fn of_majority(
         &self,
         raft: &View,
@@ -180,7 +191,7 @@ impl QuorumContact {
             at.sort_unstable_by(|a, b| b.cmp(a));
             at.get(voters.len() / 2).copied().flatten()
         };
-        // Of each half, if the members are changing.
+        // A joint configuration needs a majority of each voter set.
         let halves = raft.members().get_joint_config().iter();
         halves.map(of_half).min()?
     }
@@ -193,13 +204,13 @@ impl QuorumContact {
                 .is_some_and(|last| last.is_open)
     }
 
-    /// Whether `server` may be running for all that this leader knows: it has answered a moment ago, if perhaps on a
-    /// connection that has closed since.
+    /// Returns true if `server` may be running: it is this server or has responded recently, even
+    /// if its connection has since closed.
     pub(crate) fn may_run(&self, server: u64, raft: &View, now: Instant) -> bool {
         server == raft.server || self.last_answer(server, raft, now).is_some()
     }
 
-    /// Its answer to a heartbeat of a moment ago.
+    /// Returns the last heartbeat response of `server`, if it is recent and from the current term.
     fn last_answer(&self, server: u64, raft: &View, now: Instant) -> Option<Answer> {
         let Leadership::Mine { term } = raft.leadership else {
             return None;
@@ -210,7 +221,8 @@ impl QuorumContact {
         counts.then_some(answer)
     }
 
-    /// Who leads, if that was confirmed a moment ago: this server by a majority, another one by what it sends.
+    /// Returns the leadership if it was recently confirmed: by a majority if this server leads,
+    /// otherwise by a message from the leader.
     pub(crate) fn leadership(&self, raft: &View, now: Instant) -> Leadership {
         let confirmed = match raft.leadership {
             Leadership::Mine { .. } => {
@@ -226,8 +238,8 @@ impl QuorumContact {
         }
     }
 
-    /// Whether there was a leader within `limit`. The last one counts for the next one as well, which has yet to hear from
-    /// its followers.
+    /// Returns true if there was a leader within `limit`. Contact with the previous leader also
+    /// counts for a new leader that has not heard from its followers yet.
     pub(crate) fn was_led_within(&self, limit: Duration, raft: &View, now: Instant) -> bool {
         self.followed_since(raft, now);
         is_within(self.led_at(), limit, now)
@@ -238,12 +250,13 @@ impl QuorumContact {
         self.leader.at().max(self.majority.at())
     }
 
-    /// Whether contact to a majority is recent enough to serve clients. Contact before an election counts as well, or every
-    /// election would cost clients their connections. The heartbeats of another leader do not: it may have lost its
-    /// majority.
+    /// Returns true if contact with a majority is recent enough to serve clients. Contact before an
+    /// election counts, or every election would disconnect clients. Heartbeats from another leader
+    /// do not count, because that leader may have lost its majority.
     ///
-    /// Contact is lost after the limit, and is back only with an answer that is younger than half of it: an older one would
-    /// let clients in and have them disconnected a moment later.
+    /// Contact is lost after the isolation limit, and is restored only by a response younger than
+    /// half the limit. An older response would admit clients only to disconnect them shortly
+    /// afterwards.
     pub(crate) fn is_kept(&self, raft: &View, now: Instant) -> bool {
         self.followed_since(raft, now);
         let limit = match self.is_kept.load(Relaxed) {
@@ -265,7 +278,7 @@ fn is_within(at: Option<Instant>, limit: Duration, now: Instant) -> bool {
     at.is_some_and(|at| now.saturating_duration_since(at) < limit)
 }
 
-/// The latest of several moments, which many tasks may note without a lock.
+/// The latest of several instants, which many tasks can update without a lock.
 #[derive(Debug)]
 struct Latest {
     begun: Instant,

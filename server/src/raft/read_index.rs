@@ -1,17 +1,18 @@
-//! The read index: confirming what a read must see, without writing anything.
+//! Read indexes, which determine the entries that a read must see without writing to the log.
 //!
-//! A server asks the leader for its commit index, and the leader has a majority confirm that it
-//! still leads. The request begins after the reads that it serves have arrived, and carries the
-//! sessions that were active here. Once it is confirmed,
+//! A server requests the leader's commit index, and the leader confirms its leadership with a
+//! majority. The request begins after the reads that it serves have arrived, and lists the sessions
+//! that were active on this server. Once the index is confirmed,
 //!
-//! - a ping may be acknowledged, as the leader has noted it (unless it came too late: see
-//!   `leader`);
+//! - a ping may be acknowledged, because the leader has recorded it (unless it arrived too late:
+//!   see `leader`);
 //! - a sync or a linearizable read may be answered as soon as this server has applied the index.
 //!
-//! Clients that arrive while a request is in flight share the next one, so thousands of clients cost no more than one.
-//! Where the leader is distant, that request begins before the previous one ends. Without waiting clients there are only the few
-//! requests by which a follower checks that its leader still has a majority. Without a majority
-//! nobody is answered: clients wait until their own timeouts, and then go to another server.
+//! Clients that arrive while a request is in flight share the next one, so thousands of clients
+//! cost no more than one. If the leader is distant, the next request begins before the previous one
+//! ends. With no clients waiting, a follower sends only occasional requests to check that its
+//! leader still has a majority. Without a majority, clients get no response: they time out and move
+//! to another server.
 //!
 //! The ZooKeeper port queues a [`ReadIndexWaiter`] for each request, within each connection's limit. All other reads, such as
 //! those of the etcd API, await a `SharedIndex` and add nothing else to the queue.
@@ -43,15 +44,16 @@ use crate::peers::{PeerRequest, PeerResponse, Peers};
 use crate::replica::Replica;
 use crate::replica::outbox::ReplyHandle;
 
-/// Confirmed read indexes whose entries are not applied yet.
+/// Maximum number of confirmed read indexes that wait for their entries to be applied.
 const UNAPPLIED_MAX: usize = 1024;
 
-/// A request of a client that waits for a read index.
+/// A client request that waits for a read index.
 #[derive(Debug)]
 pub struct ReadIndexWaiter {
     pub reply: ReplyHandle,
     pub session: SessionId,
-    /// The answer depends on the state, so everything up to the read index has to be applied first.
+    /// True if the response depends on the state, so that the log must first be applied up to the
+    /// read index.
     pub sees_state: bool,
 }
 
@@ -105,7 +107,7 @@ impl ReadIndexQueue {
     }
 }
 
-/// All that a server needs for read indexes, whoever leads. Clones share it.
+/// Obtains read indexes, on a leader or a follower. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct ReadIndexes {
     pub(crate) leader: ReadIndexLeader,
@@ -115,7 +117,7 @@ pub(crate) struct ReadIndexes {
     flush: Duration,
     /// How long the last successful request took.
     request_time: Arc<Mutex<Duration>>,
-    /// When the first request began that has failed since then.
+    /// The start of the first request in the current series of failures.
     failing_since: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -123,7 +125,7 @@ pub(crate) struct ReadIndexes {
 struct Round {
     waiters: Vec<ReadIndexWaiter>,
     shared: Vec<SharedIndex>,
-    /// Who led when the request began.
+    /// The leadership when the request began.
     leadership: Leadership,
     begun_ms: u64,
     /// Whether the request reports all sessions that were active since the last such request.
@@ -160,12 +162,13 @@ impl ReadIndexes {
         } = &self.leader;
         let mut flushed_ms = clock.monotonic_ms();
         let mut flush = tokio::time::interval(self.flush);
-        // After a slow request one flush makes up for those that were missed.
+        // After a slow request, a single flush replaces the missed ones.
         flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Both are in the order in which the requests began.
         let (mut rounds, mut requests) = (VecDeque::<Round>::new(), FuturesOrdered::new());
         let mut overlap_at = Instant::now();
-        // Waiters whose session may be expiring. They ask again after a pause, which delays no other read.
+        // Waiters whose session may be expiring. They retry after a pause, which delays no other
+        // read.
         let (mut late, mut late_retry_at) = (Vec::new(), Instant::now());
         loop {
             let next_round = async {
@@ -230,7 +233,8 @@ impl ReadIndexes {
             for shared in round.shared {
                 shared.set(index).ok();
             }
-            // Only now: if the request failed, the next one carries these touches.
+            // Advance only on success, so that the next request reports the sessions of a failed
+            // one.
             if round.flushes {
                 flushed_ms = round.begun_ms;
             }
@@ -252,9 +256,11 @@ impl ReadIndexes {
         overlap_interval(*self.request_time.lock())
     }
 
-    /// Gets one read index, from whoever leads. `touched` are sessions that were active here.
+    /// Requests one read index from the current leader. `touched` lists the sessions that were
+    /// active on this server.
     ///
-    /// Every read index counts as quorum contact, whoever requests it. A leader's own counts through its heartbeats.
+    /// Every read index counts as quorum contact, regardless of the caller. On the leader, it
+    /// counts through the heartbeats that confirm it.
     pub(crate) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
         let begun = Instant::now();
         let Some(index) = self.request_from_leader(touched).await else {
@@ -266,7 +272,8 @@ impl ReadIndexes {
         Some(index)
     }
 
-    /// Returns for how long requests have been failing, so that the leader has not learnt which sessions are active here.
+    /// Returns how long requests have been failing. During that time, the leader has not learned
+    /// which sessions are active on this server.
     pub(crate) fn failing_for(&self) -> Duration {
         let since = *self.failing_since.lock();
         since.map(|since| since.elapsed()).unwrap_or_default()
@@ -283,7 +290,7 @@ impl ReadIndexes {
                 let answered = tokio::select! {
                     biased;
                     answered = self.peers.ask(leader, request, RESPONSE_TIMEOUT) => answered,
-                    // A leader that was lost without a word is given up as soon as there is another.
+                    // Stop waiting for an unresponsive leader as soon as the leadership changes.
                     Some(_) = raft.leadership_after(now) => return None,
                 };
                 match answered {
@@ -340,7 +347,8 @@ impl ReadIndexes {
     }
 }
 
-/// Answers the waiters of confirmed read indexes. Those that see the state are answered in order, and delay no other.
+/// Responds to the waiters of confirmed read indexes. Waiters that need the state are completed in
+/// order and do not delay the rest.
 async fn answer_when_applied(
     replica: Arc<Replica>,
     zxids: Arc<Zxids>,
@@ -373,8 +381,11 @@ async fn answer_when_applied(
     }
 }
 
-/// Waits for `applied`, an index that this server has given as the leader. `false` if it no longer leads as `known`
-/// says: a new leader gives the index of its first entry, which is never committed if it is replaced before.
+/// Waits for `applied`, which resolves when a read index that this server issued as leader has been
+/// applied.
+///
+/// Returns false if the leadership changes from `known` first. A new leader issues the index of its
+/// first entry, which may never commit if that leader is replaced.
 pub(crate) async fn is_applied(
     raft: &Raft,
     known: Leadership,
@@ -387,8 +398,8 @@ pub(crate) async fn is_applied(
     }
 }
 
-/// Has a majority confirm that this server leads. Returns its commit index, or that of its first entry: see
-/// [`is_applied`].
+/// Confirms this server's leadership with a majority. Returns the commit index, or the index of
+/// this leader's first entry: see [`is_applied`].
 pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> Option<u64> {
     let view = raft.view();
     let Leadership::Mine { term } = view.leadership else {
@@ -399,7 +410,8 @@ pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> 
         if view.members().voter_ids().any(|id| id != view.server) {
             raft.trigger().heartbeat().await.ok()?;
         }
-        // This only fetches the index. The library may rely on its lease for that, because the round is the proof.
+        // This only fetches the index. The library may rely on its lease for that, because the
+        // heartbeat round proves leadership.
         let within_lease = LinearizerOption::new(None, true);
         let linearizer = raft.get_read_linearizer(within_lease).await.ok()?;
         let read_at = linearizer.read_log_id();

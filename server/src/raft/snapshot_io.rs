@@ -1,7 +1,7 @@
 //! Reads and writes snapshot files of the state.
 //!
-//! That happens on blocking threads, from a view that later entries do not change. The file holds
-//! the state, and the membership in MessagePack.
+//! The I/O runs on blocking threads, and writes use a view that later entries do not change. A file
+//! holds the state and the MessagePack-encoded membership.
 
 use std::error::Error;
 use std::io;
@@ -23,13 +23,13 @@ pub struct Loaded {
     pub membership: StoredMembership,
 }
 
-/// Loads the newest snapshot that fits a log without the entries up to `purged`. Without a snapshot
-/// the state is empty.
+/// Loads the newest snapshot that covers the log's entries up to `purged`. Without a snapshot, the
+/// state is empty.
 ///
 /// # Errors
 ///
 /// [`StorageError`]: the newest snapshot is damaged and the log does not reach back far enough to
-/// replace it, or it is of another version.
+/// replace it, or the snapshot has an unsupported format version.
 pub fn load_newest(
     snapshots: &SnapshotStore,
     purged: Option<EntryId>,
@@ -40,8 +40,9 @@ pub fn load_newest(
     Loaded::read(&file)?.map_err(|reason| too_large(&file, reason))
 }
 
-/// Like [`load_newest`], but a member of an ensemble passes over snapshots that do not fit into memory, as it does over damaged
-/// ones. It may have received the newest one without loading it, and its leader may have a smaller one by now.
+/// Like [`load_newest`], but an ensemble member skips snapshots that do not fit into memory, as it
+/// skips damaged ones. It may have received the newest snapshot without loading it, and its leader
+/// may have a smaller one by now.
 pub(crate) fn load_newest_that_fits(
     snapshots: &SnapshotStore,
     purged: Option<EntryId>,
@@ -108,15 +109,15 @@ impl Loaded {
     }
 }
 
-/// Drops entries that the snapshot up to `applied` contradicts. A snapshot from the leader is given
-/// its name before such entries are deleted, so a crash in between leaves both.
+/// Drops log entries that conflict with the snapshot ending at `applied`. A snapshot from the
+/// leader is renamed into place before such entries are deleted, so a crash in between leaves both.
 ///
-/// Everything in a snapshot is committed. So an entry that contradicts it never was, and neither
-/// were those after it.
+/// Everything in a snapshot is committed, so neither a conflicting entry nor any entry after it was
+/// ever committed.
 ///
 /// # Errors
 ///
-/// The log's.
+/// Fails if the log has failed or is closed.
 pub fn drop_contradicted(log: &Log, applied: Option<LogId>) -> Result<(), StorageError> {
     let Some(applied) = applied.map(to_entry_id) else {
         return Ok(());
@@ -131,8 +132,8 @@ pub fn drop_contradicted(log: &Log, applied: Option<LogId>) -> Result<(), Storag
     log.truncate_after(keep)
 }
 
-/// Whether a snapshot up to `applied` contradicts a log with the entry `found` at that index. If
-/// so, returns the last entry to keep.
+/// Checks whether the snapshot ending at `applied` conflicts with a log that has `found` at that
+/// index. If so, returns the last entry to keep.
 pub(crate) fn contradicted(
     state: &LogState,
     found: Option<EntryId>,
@@ -141,10 +142,10 @@ pub(crate) fn contradicted(
     let keep = state.committed.max(state.purged);
     let contradicted = match found {
         Some(found) => found.term != applied.term,
-        // The log ends earlier, in a later term: its end was overruled.
+        // The log is shorter but ends in a later term, so its tail was superseded.
         None => state.last.is_some_and(|last| last.term > applied.term),
     };
-    // If committed entries are contradicted, something is damaged. The Raft library reports that.
+    // A conflict with committed entries means corruption, which the Raft library reports.
     let may_go = keep.is_none_or(|keep| keep.index < applied.index);
     (contradicted && may_go).then_some(keep)
 }
@@ -153,7 +154,7 @@ pub(crate) fn contradicted(
 ///
 /// # Errors
 ///
-/// In the Raft library's form; they stop the server.
+/// Errors are converted to the Raft library's type, and stop the server.
 pub async fn load(file: SnapshotData) -> Result<State, io::Error> {
     crate::system::tasks::blocking(move || read_state(&file))
         .await
@@ -163,8 +164,9 @@ pub async fn load(file: SnapshotData) -> Result<State, io::Error> {
 /// Frees `old`, and then loads the state of a snapshot. The caller holds the lock of `old`. If the snapshot does not fit, the
 /// old state is loaded again from `saved`.
 ///
-/// Any other failure aborts the process: peers must never see an empty state, which they would take for that of an unused
-/// server. Startup reads the same file, and reports the error in the usual way.
+/// Any other failure aborts the process: peers must never see an empty state, which they would
+/// mistake for that of an unused server. Startup reads the same file and reports the error
+/// normally.
 pub(super) fn load_instead_of(
     old: &mut State,
     file: &SnapshotFile,
@@ -173,13 +175,13 @@ pub(super) fn load_instead_of(
     tracing::warn!(
         "too little memory for two states: pausing to replace this server's state with the leader's snapshot"
     );
-    // A backup keeps its memory in any case.
+    // If a backup shares the old state, dropping it would free no memory.
     let kept = Some(std::mem::replace(old, State::new())).filter(State::is_shared);
     let loaded =
         read_within_limit(file, Failure::Stops).and_then(|loaded| match (loaded, kept, saved) {
             (Ok(state), ..) => Ok((state, Ok(()))),
             (Err(reason), Some(kept), _) => Ok((kept, Err(reason))),
-            // Without a limit, because it has fitted before.
+            // No memory limit applies, because this state fitted before.
             (Err(reason), None, Some(saved)) => {
                 crate::system::memory::release_free_pages();
                 State::load(&mut saved.read()?)
@@ -189,7 +191,7 @@ pub(super) fn load_instead_of(
             (Err(reason), None, None) => Err(too_large(file, reason)),
         });
     loaded.unwrap_or_else(|error| {
-        // Not through the log, whose writer is another thread.
+        // Write directly to stderr, because log output is written by another thread.
         let reason = format!(
             "cannot load the leader's snapshot after freeing the old state; aborting: {error}\n"
         );
@@ -198,17 +200,18 @@ pub(super) fn load_instead_of(
     })
 }
 
-/// The newest undamaged snapshot, for the Raft library. A damaged one was reported when the server
-/// started from an older one, and must not come back as the newest.
+/// Returns the newest undamaged snapshot, for the Raft library. A damaged snapshot was already
+/// reported and skipped at startup, and must not reappear as the newest.
 ///
 /// # Errors
 ///
-/// The folder cannot be read.
+/// Fails if the directory cannot be read.
 pub fn newest(snapshots: &SnapshotStore) -> Result<Option<Snapshot>, io::Error> {
     snapshots.newest_verified()?.map(describe).transpose()
 }
 
-/// The same up to an entry. It waits while no file can be opened: any error would stop the library.
+/// Returns the newest undamaged snapshot that ends at or before `index`. Retries while file
+/// descriptors are exhausted, because any error would stop the Raft library.
 pub(crate) async fn newest_up_to(
     snapshots: &SnapshotStore,
     index: u64,
@@ -243,7 +246,7 @@ pub struct Source {
     pub membership: StoredMembership,
 }
 
-/// Writes a snapshot and reads it back. It is valid once this has returned.
+/// Writes a snapshot and verifies it by reading it back. The snapshot is valid once this returns.
 ///
 /// # Errors
 ///
@@ -259,7 +262,7 @@ pub async fn write(source: Source, snapshots: SnapshotStore) -> Result<(), Write
             .view
             .write(&mut writer)
             .map_err(|error| match writer.failure() {
-                // It tells a full disk from lasting failures.
+                // The writer's own error distinguishes a full disk from a permanent failure.
                 Some(failure) => failure.clone().into(),
                 None => Box::<dyn Error + Send + Sync>::from(error),
             })?;
@@ -277,7 +280,7 @@ pub async fn write(source: Source, snapshots: SnapshotStore) -> Result<(), Write
     })
 }
 
-/// A snapshot file in the Raft library's form.
+/// Converts a snapshot file to the Raft library's type.
 pub(super) fn describe(file: SnapshotFile) -> Result<Snapshot, io::Error> {
     Ok(Snapshot {
         meta: SnapshotMeta {
@@ -320,7 +323,8 @@ pub(crate) fn damaged(file: &SnapshotFile, error: &dyn std::fmt::Display) -> Sto
     }
 }
 
-/// The last zxid in the newest snapshot on disk, and when that was written, in seconds since 1970.
+/// Returns the last zxid in the newest snapshot on disk, and the file's modification time in Unix
+/// seconds.
 pub(crate) fn newest_zxid_and_time(
     snapshots: &SnapshotStore,
 ) -> Option<(quorate_protocol::Zxid, i64)> {

@@ -1,8 +1,9 @@
 //! The types the Raft library is instantiated with, and short names for them.
 //!
-//! One leader per term (`leader_id_std`), so a log id is `(term, index)` and index alone orders
-//! committed entries. A [`Proposal`] is opaque: the Raft library and the log carry its bytes, only the
-//! applier decodes them. None of these types travels between servers: `translate` has those that do.
+//! There is one leader per term (`leader_id_std`), so a log ID is `(term, index)` and the index
+//! alone orders committed entries. A [`Proposal`] is opaque: the Raft library and the log carry its
+//! bytes, and only the applier decodes them. These types are never sent between servers;
+//! `translate` defines the wire types.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +12,8 @@ use bytes::Bytes;
 use openraft::alias;
 use serde::{Deserialize, Serialize};
 
-// The name in `c3bb978`. A deprecated type alias would not allow importing the variants.
+// `Standing` is this type's name in commit `c3bb978`. A deprecated type alias would not allow
+// importing the variants.
 pub use self::Stage as Standing;
 use crate::config::{self, Member};
 
@@ -44,7 +46,7 @@ pub type LogId = alias::LogIdOf<TypeConfig>;
 pub type Vote = alias::VoteOf<TypeConfig>;
 /// `(term, server)`: a candidate or leader.
 pub type LeaderId = alias::LeaderIdOf<TypeConfig>;
-/// The term alone, once a quorum has granted it.
+/// The ID of a leader that a quorum has elected, which is just its term.
 pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
 /// One entry of the log.
 pub type Entry = alias::EntryOf<TypeConfig>;
@@ -68,7 +70,7 @@ pub type IOFlushed = openraft::storage::IOFlushed<TypeConfig>;
 #[serde(transparent)]
 pub struct Proposal(pub Bytes);
 
-/// Only the length: the contents may be secret.
+/// Prints only the length, because the contents may be secret.
 impl fmt::Debug for Proposal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Proposal({} bytes)", self.0.len())
@@ -81,55 +83,55 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// A server and its addresses. It is part of every membership, so an ensemble can move without a
-/// change of configuration. Stored with field names, so that fields can be added.
+/// A server and its addresses. These are part of every membership, so an ensemble can move without
+/// a configuration change. Serialized with field names, so that fields can be added.
 ///
-/// It holds a whole `server.N` line, which can be written again.
+/// A node holds a complete `server.N` line, so the line can be reproduced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerNode {
-    /// Host for the other servers; empty on a server that was configured without an ensemble.
+    /// The host that peers connect to; empty on a server that was configured without an ensemble.
     pub host: String,
     pub quorum_port: u16,
-    /// Only kept for the line: nothing listens there.
+    /// Kept only to reproduce the `server.N` line. Nothing listens on this port.
     pub election_port: u16,
     /// `host:port` for clients, where `0.0.0.0` means all addresses; empty if the line has none.
     pub client_address: String,
     /// An observer, which never votes.
     pub observer: bool,
-    /// The text after `server.N=`, as ZooKeeper writes it, with the role. Empty for a single
-    /// server, which is no ensemble.
+    /// The text after `server.N=` in ZooKeeper's format, including the role. Empty for a standalone
+    /// server.
     #[serde(default)]
     pub line: String,
     #[serde(default, rename = "standing")]
     pub stage: Stage,
-    /// When a client last changed the members. One member has the time, the others 0. See
-    /// [`quorate_state::Configuration::changed_ms`].
+    /// When a client last changed the membership. One member stores the time, and the rest store 0.
+    /// See [`quorate_state::Configuration::changed_ms`].
     #[serde(default)]
     pub changed_ms: i64,
-    /// Servers that are out of the membership for a moment, noted on the server that led at the
-    /// time. Only the leader uses this, to add them back.
+    /// Servers that are temporarily removed from the membership, recorded on the node that was the
+    /// leader at the time. Only the leader uses this, to add them back.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub returning: BTreeMap<u64, Returning>,
 }
 
-/// A server that has lost its data. It is removed from the membership, so that the leader forgets
-/// how long its old log was, and then added back. If the leader is lost in between, the next one
-/// finishes that.
+/// A server that is rejoining after losing its data. It is removed from the membership, so that the
+/// leader forgets its old log position, and then added back. If the leader fails in between, the
+/// next leader completes the process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Returning {
-    /// The incarnation of its new data.
+    /// The incarnation of the server's new data directory.
     pub incarnation: u64,
     pub node: PeerNode,
 }
 
-/// Whether a server is a member, or on its way in or out.
+/// Whether a server is a full member, joining or leaving.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     #[default]
     Member,
     /// Catches up before it gets a vote.
     Joining,
-    /// Has lost its vote or is about to. It is told so before the others forget it.
+    /// Has lost its vote or is about to. The server is notified before it is removed.
     Leaving,
 }
 
@@ -156,7 +158,7 @@ impl PeerNode {
         }
     }
 
-    /// `host:port` for the other servers.
+    /// Returns the `host:port` that peers connect to.
     pub fn peer_address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.quorum_port)

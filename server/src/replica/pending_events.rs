@@ -1,10 +1,11 @@
 //! Watch events that have fired and are not in their connections' outboxes yet.
 //!
-//! One log entry can fire thousands of watches on each of thousands of connections. Everybody waits while it
-//! is applied, so an event is only noted here, which takes some nanoseconds for each connection. Later the
-//! events are delivered in batches, with other work in between.
+//! One log entry can fire thousands of watches on each of thousands of connections. Applying it
+//! blocks all clients, so an event is only recorded here, at a cost of nanoseconds per connection.
+//! The events are delivered later in batches, interleaved with other work.
 //!
-//! No reply may overtake them: before a connection gets one, it gets all of its events from here.
+//! Replies must not overtake events: all of a connection's pending events are delivered before its
+//! next reply.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,35 +16,35 @@ use quorate_state::{ConnectionMap, Event};
 
 use crate::replica::outbox::{Disconnect, End, Inner, encode_event};
 
-/// The events of each connection.
+/// The undelivered events of each connection.
 #[derive(Debug, Default)]
 pub(super) struct PendingEvents {
     connections: ConnectionMap<VecDeque<Arc<PendingEvent>>>,
-    /// The order in which connections get theirs. Some may have got them already, ahead of a reply.
+    /// Connections in delivery order. Some may already have received their events, ahead of a
+    /// reply.
     line: VecDeque<u64>,
     count: usize,
-    /// The memory of the events that were added since none was pending.
+    /// The memory used by the events added since the queue was last empty.
     bytes_added: usize,
-    /// How many bytes of events have gone to outboxes.
+    /// The total size of the events delivered to outboxes.
     bytes_given: u64,
 }
 
-/// An event.
 #[derive(Debug)]
 struct PendingEvent {
-    /// As it is sent, the same for everybody.
+    /// The wire encoding, which is the same for all recipients.
     encoded: BytesMut,
-    /// Decides who may be told.
+    /// Determines which clients may receive the event.
     acl: Arc<[Acl]>,
 }
 
 impl PendingEvents {
-    /// How many there are, for all connections together.
+    /// Returns the number of pending events across all connections.
     pub(super) fn count(&self) -> usize {
         self.count
     }
 
-    /// An upper bound of their memory, apart from the eight bytes for each connection.
+    /// Returns an upper bound on the events' memory, excluding the eight bytes per recipient.
     pub(super) fn bytes(&self) -> usize {
         self.bytes_added
     }
@@ -52,11 +53,11 @@ impl PendingEvents {
         self.bytes_given
     }
 
-    /// Notes an event for all who have waited for it.
+    /// Queues an event for every connection whose watch it fired.
     pub(super) fn add(&mut self, zxid: Zxid, event: &Event<'_>) {
         let mut encoded = BytesMut::new();
         if encode_event(zxid, event.kind, event.path, &mut encoded).is_err() {
-            // No path is 2 GiB long.
+            // Unreachable in practice: encoding fails only for a path of 2 GiB.
             return;
         }
         if self.count == 0 {
@@ -77,7 +78,7 @@ impl PendingEvents {
         }
     }
 
-    /// Who is to get events next.
+    /// Returns the next connection to deliver events to.
     pub(super) fn next(&mut self) -> Option<u64> {
         while let Some(connection) = self.line.front() {
             if self.connections.contains_key(connection) {
@@ -88,9 +89,9 @@ impl PendingEvents {
         None
     }
 
-    /// Gives a connection the oldest `max` of its events, but for those that it `may_hear` nothing of.
-    /// Returns how many that were. Ends a connection whose overflow alone exceeds `overflow_bytes_max`, before its buffer
-    /// grows further.
+    /// Delivers a connection's oldest `max` events, dropping those that `may_hear` rejects. Returns
+    /// the number of events consumed. Closes a connection whose overflow alone exceeds
+    /// `overflow_bytes_max`, before its buffer grows further.
     pub(super) fn give(
         &mut self,
         connection: u64,
@@ -143,7 +144,7 @@ mod tests {
         Outbox::new(number, peer, 1_000_000, unsent, 0)
     }
 
-    /// The events `/0`, `/1` and so on, for all of these connections.
+    /// Queues `count` events, for `/0`, `/1` and so on, for each of `connections`.
     fn pending(count: i64, connections: &[u64]) -> PendingEvents {
         let mut pending = PendingEvents::default();
         for number in 0..count {
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_given_in_their_order_however_many_at_a_time() {
+    fn events_are_delivered_in_order_regardless_of_batch_size() {
         let (whole, parts) = (outbox(ME), outbox(YOU));
         for number in 0..5 {
             let path = format!("/{number}");
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_first_is_served_first_and_once() {
+    fn connections_are_served_once_in_fifo_order() {
         let mut pending = pending(3, &[ME, YOU]);
         assert_eq!(pending.next(), Some(ME));
         pending.give(ME, &mut outbox(ME).lock(), usize::MAX, 0, |_, _| true);
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_may_not_be_heard_of_is_used_up_in_silence() {
+    fn an_unauthorized_event_is_consumed_without_being_sent() {
         let outbox = outbox(ME);
         let mut pending = pending(3, &[ME]);
         assert_eq!(pending.give(ME, &mut outbox.lock(), 3, 0, |_, _| false), 3);

@@ -1,14 +1,14 @@
 //! Tracks which sessions are active and which have timed out.
 //!
-//! Every request of a session is a touch: one atomic store into its [`SessionHeartbeat`]. Only the
-//! leader decides that a session has expired, by its monotonic clock, and proposes that. Applying
-//! the entry ends the session. If a timer runs out and the heartbeat is younger than the timeout,
-//! the timer is set again, so a touch needs no lock.
+//! Every request of a session is a *touch*: an atomic store into its [`SessionHeartbeat`]. Only the
+//! leader decides that a session has expired, using its monotonic clock, and it proposes the
+//! expiry. Applying that entry ends the session. If a timer fires and the heartbeat is more recent
+//! than the timeout, the timer is rescheduled, so a touch needs no lock.
 //!
-//! A session may become active between the proposal and its entry. A write or an attach is then
-//! either before the entry, which has no effect, or after it, and is refused. A ping leaves nothing
-//! in the log. So it may only be acknowledged once the fate of the proposal is known: see
-//! [`SessionTracker::expiring`].
+//! A session may become active after its expiry is proposed. A write or an attach then either
+//! precedes the expiry in the log and voids it, or follows it and is rejected. A ping leaves
+//! nothing in the log, so it may be acknowledged only once the outcome of the proposal is known:
+//! see [`SessionTracker::expiring`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
@@ -36,7 +36,7 @@ pub struct SessionHeartbeat {
     is_ending: AtomicBool,
     /// A client that is silent for longer than this is close to losing its session.
     near_expiry_ms: AtomicU64,
-    /// The length of the pauses since the timeout last restarted.
+    /// The total length of the server pauses since the timeout last restarted.
     paused_ms: AtomicU64,
 }
 
@@ -52,13 +52,13 @@ impl SessionHeartbeat {
         }
     }
 
-    /// Returns whether the session was close to its end.
+    /// Records client activity. Returns true if the session was close to expiring.
     pub fn touch(&self, now_ms: u64) -> bool {
         self.heard_ms.store(now_ms + 1, Relaxed);
         self.extend(now_ms)
     }
 
-    /// Restarts the timeout without a sign of life.
+    /// Restarts the timeout without recording client activity.
     fn extend(&self, now_ms: u64) -> bool {
         self.paused_ms.store(0, Relaxed);
         let last_ms = self.last_ms.fetch_max(now_ms, SeqCst);
@@ -69,7 +69,7 @@ impl SessionHeartbeat {
         self.last_ms.load(SeqCst)
     }
 
-    /// The proposed expiry will not take effect.
+    /// Records that the proposed expiry will not take effect.
     pub fn cancel_expiry(&self) {
         self.is_ending.store(false, SeqCst);
     }
@@ -86,7 +86,7 @@ struct Timer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overdue {
     pub session: SessionId,
-    /// The attach that this server knows of. After a later one the expiry has no effect.
+    /// The zxid of the last attach known to this server. A later attach voids the expiry.
     pub attached_at: Zxid,
 }
 
@@ -106,16 +106,16 @@ impl SessionTracker {
         }
     }
 
-    /// Starts the full timeout of every session: after a start or a change of leader it is unknown
-    /// how long they were silent.
+    /// Starts the full timeout of every session. After startup or a leader change, it is unknown
+    /// how long the sessions have been idle.
     pub fn restart(&self, sessions: impl Iterator<Item = (SessionId, i32, Zxid)>, now_ms: u64) {
         for (session, timeout_ms, attached_at) in sessions {
             self.reset_timer(session, timeout_ms, attached_at, now_ms);
         }
     }
 
-    /// Starts the full timeout of every session again. Used after an election, and when this server
-    /// was paused or starved: what clients sent meanwhile was not seen.
+    /// Restarts the full timeout of every session. Used after an election, and after this server
+    /// was paused or starved and may have missed client activity.
     pub fn grant_grace(&self, now_ms: u64) {
         for timer in &self.timers {
             timer.heartbeat.extend(now_ms);
@@ -134,8 +134,8 @@ impl SessionTracker {
         }
     }
 
-    /// Forgets proposed expiries: this server leads in a new term, and what it confirms from now on
-    /// comes after them in the log.
+    /// Clears all proposed expiries when this server leads in a new term. Any read index that it
+    /// confirms from now on follows them in the log.
     pub fn forget_proposals(&self) {
         for timer in &self.timers {
             timer.heartbeat.cancel_expiry();
@@ -151,9 +151,8 @@ impl SessionTracker {
         }
     }
 
-    /// Those of these sessions that have ended, or will end if a proposed expiry gets into the log.
-    /// To be called on the leader, after their touches were noted and everything committed by then
-    /// was applied.
+    /// Returns those of `sessions` that have ended or have an expiry proposed. Call this on the
+    /// leader, after recording their touches and applying everything that was committed by then.
     pub fn expiring(&self, sessions: &[SessionId]) -> Vec<SessionId> {
         let is_unheard = |session: &&SessionId| {
             let timer = self.timers.get(session);
@@ -162,15 +161,15 @@ impl SessionTracker {
         sessions.iter().filter(is_unheard).copied().collect()
     }
 
-    /// Notes that the leader was told after `at_ms` that these sessions are active. Telling it again would restart their
-    /// timeouts.
+    /// Records that these sessions were reported to the leader as active after `at_ms`. Reporting
+    /// them again would restart their timeouts.
     pub(crate) fn on_reported(&self, sessions: impl Iterator<Item = SessionId>, at_ms: u64) {
         for timer in sessions.filter_map(|session| self.timers.get(&session)) {
             timer.heartbeat.reported_ms.store(at_ms + 1, Relaxed);
         }
     }
 
-    /// How long ago this server last saw a sign of life of a session.
+    /// Returns the time since this server last saw activity from `session`.
     pub(crate) fn silent_ms(&self, session: SessionId, now_ms: u64) -> Option<u64> {
         let heard_ms = self.timers.get(&session)?.heartbeat.heard_ms.load(Relaxed);
         Some(now_ms.saturating_sub(heard_ms.checked_sub(1)?))
@@ -200,7 +199,7 @@ impl SessionTracker {
         self.timers.clear();
     }
 
-    /// Follows the effect of an applied command on a session.
+    /// Updates the timers for a session event from an applied command.
     pub fn on_event(&self, event: &SessionEvent, now_ms: u64) {
         match *event {
             SessionEvent::Attached {
@@ -218,7 +217,7 @@ impl SessionTracker {
                 session, expired, ..
             } => {
                 let ended = self.timers.remove(&session);
-                // Only whoever has proposed it says so, and not before it is true.
+                // Only the server that proposed the expiry logs it, and only once it is applied.
                 let is_ours = |(_, timer): (_, Timer)| timer.heartbeat.is_ending.load(SeqCst);
                 if expired && ended.is_some_and(is_ours) {
                     tracing::info!(%session, "session expired");
@@ -239,7 +238,7 @@ impl SessionTracker {
         self.timers.len()
     }
 
-    /// Milliseconds until the next timer runs out.
+    /// Returns the monotonic time, in milliseconds, at which the next timer fires.
     pub fn next_due_ms(&self) -> Option<u64> {
         self.queue.lock().next_deadline()
     }
@@ -271,7 +270,7 @@ impl SessionTracker {
         overdue
     }
 
-    /// When a session ends unless it is heard of.
+    /// Returns the time at which `session` expires unless it is touched.
     pub(crate) fn deadline_ms(&self, session: SessionId) -> Option<u64> {
         let timer = self.timers.get(&session)?;
         Some(timer.heartbeat.last_ms() + timer.timeout_ms)
@@ -301,7 +300,7 @@ impl SessionTracker {
         };
         heartbeat.extend(now_ms);
         heartbeat.near_expiry_ms.store(timeout_ms * 2 / 3, Relaxed);
-        // An expiry that was proposed before has no effect any more.
+        // The attach voids any expiry that was proposed before it.
         heartbeat.cancel_expiry();
         let timer = Timer {
             heartbeat,
@@ -349,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_touch_gives_the_whole_timeout_again() {
+    fn a_touch_restarts_the_full_timeout() {
         let tracker = SessionTracker::new(TICK_MS);
         tracker.on_event(&attached(id(1), 1000, 7), 0);
         tracker.heartbeat(id(1)).expect("it is tracked").touch(900);
@@ -369,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_pauses_keep_postponing_only_a_session_that_is_heard_between_them() {
+    fn repeated_pauses_keep_postponing_only_sessions_touched_between_them() {
         let tracker = SessionTracker::new(TICK_MS);
         for session in [1, 2] {
             tracker.on_event(&attached(id(session), 1000, session), 0);
@@ -382,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_that_does_not_come_about_is_found_overdue_again() {
+    fn a_session_is_overdue_again_if_its_expiry_is_not_applied() {
         let tracker = SessionTracker::new(TICK_MS);
         tracker.on_event(&attached(id(1), 1000, 7), 0);
         assert_eq!(tracker.overdue(2000).len(), 1);
@@ -411,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_touch_by_way_of_another_server_counts_as_well() {
+    fn a_touch_reported_by_another_server_restarts_the_timeout() {
         let tracker = SessionTracker::new(TICK_MS);
         for session in [1, 2] {
             tracker.on_event(&attached(id(session), 1000, 7), 0);
@@ -424,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_touch_while_the_end_is_proposed_is_not_heard_before_the_session_is_spared() {
+    fn a_touched_session_stays_expiring_until_its_proposed_expiry_is_voided() {
         let tracker = SessionTracker::new(TICK_MS);
         tracker.on_event(&attached(id(1), 1000, 7), 0);
         tracker.touch(&[id(1)], 500);
@@ -453,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_touch_of_a_session_that_has_ended_is_not_heard() {
+    fn an_unknown_session_is_reported_as_expiring() {
         let tracker = SessionTracker::new(TICK_MS);
         assert_eq!(tracker.expiring(&[id(1)]), [id(1)]);
     }

@@ -1,4 +1,4 @@
-//! One server, from its configuration to its last fsync.
+//! The lifecycle of one server, from startup to shutdown.
 
 mod background;
 pub mod environment;
@@ -52,7 +52,7 @@ use crate::system::tasks;
 use crate::system::view_slot::ViewSlot;
 use crate::traffic::Traffic;
 
-/// How long handing leadership over may hold up a stop.
+/// How long a leadership transfer may delay shutdown.
 const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
 /// How often a server that cannot serve asks its peers whether it is still a member.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,11 +70,11 @@ pub struct Server {
     background: TaskTracker,
     storage_failed: watch::Receiver<Option<StorageError>>,
     origin: Origin,
-    /// Holds the lock on the folders until everything else has ended.
+    /// Holds the directory locks until all other fields have been dropped.
     _data_dir: DataDir,
 }
 
-/// What a server was started with.
+/// The arguments that a server was started with.
 #[derive(Clone)]
 struct Origin {
     environment: Environment,
@@ -83,13 +83,13 @@ struct Origin {
     member_record: Option<MemberRecord>,
 }
 
-/// What a server has for its clients before it looks at its data.
+/// The client-facing addresses and TLS configuration, set up before the server opens its data.
 struct ClientSide {
     address: SocketAddr,
     secure_address: Option<SocketAddr>,
     tls: ServerTls,
     http_tls: HttpTls,
-    /// Has changed certificates count, also while the server waits for others.
+    /// Keeps certificate reloading active, including while the server waits for its peers.
     certificates: Arc<DropGuard>,
 }
 
@@ -110,8 +110,9 @@ impl Server {
         .await
     }
 
-    /// The body of an `async fn` is compiled by the crate that awaits it, and this one has the whole server in
-    /// it. Behind a `dyn` it is compiled here, once for all programs and tests.
+    /// Boxes the startup future. The body of an `async fn` is compiled by the crate that awaits it,
+    /// and this one contains the whole server. Behind `dyn`, it is compiled once here for all
+    /// programs and tests.
     #[inline(never)]
     fn starting(origin: Origin) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send>> {
         Box::pin(Self::open_and_start(origin))
@@ -144,7 +145,8 @@ impl Server {
             tls,
             http_tls,
         };
-        // At once: all that follows may take long, and others may wait for this server's `ruok`.
+        // Open the port immediately: the rest of startup may be slow, and peers may be waiting for
+        // this server's `ruok`.
         let mut startup_port = StartupPort::new(sockets, config);
         let started = Self::take_steps(&mut startup_port, &client_side, origin).await;
         if started.is_err() {
@@ -174,7 +176,7 @@ impl Server {
         }
     }
 
-    /// Runs the Raft library, and all that stands on it.
+    /// Starts the Raft library and the services built on it.
     async fn run(
         ready: Ready,
         startup_port: &mut StartupPort,
@@ -215,7 +217,7 @@ impl Server {
         )
         .await;
         if !matches!(started, Ok(Ok(_))) {
-            // Whoever starts next finds the port free, and files that nobody writes to.
+            // Free the peer port and stop writing to the files before the next startup attempt.
             peer_side.close().await;
             Arc::clone(&log).finish().await.ok();
         }
@@ -266,8 +268,8 @@ impl Server {
         let background = background::spawn(&node, &dir, joining, &stop);
         let port = ClientPort::of(Arc::clone(&node), Arc::clone(randomness));
         let handover = startup_port.hand_over();
-        // At once, also where the others are yet to be found: four-letter words are answered, and
-        // clients are sent elsewhere.
+        // Take over the port even before the peers are reachable, to answer four-letter words and
+        // send clients to other servers.
         let network = Arc::clone(&environment.network);
         let client_port = tasks::spawn(port.take_over(handover, network, stop.clone()));
         Ok(Ok(Self {
@@ -284,22 +286,22 @@ impl Server {
         }))
     }
 
-    /// Where clients connect. A `reconfig` may change it.
+    /// Returns the address that clients connect to. A `reconfig` may change it.
     pub fn client_address(&self) -> SocketAddr {
         *self.node.client_address.lock()
     }
 
-    /// Where clients connect that speak TLS, if they have a port of their own.
+    /// Returns the address of the dedicated TLS client port, if there is one.
     pub fn secure_client_address(&self) -> Option<SocketAddr> {
         self.node.secure_client_address
     }
 
-    /// Reads certificates, keys and trusted certificates again, for new connections. Returns whether they
-    /// have changed.
+    /// Reloads certificates, keys and trust stores for new connections. Returns true if they have
+    /// changed.
     ///
     /// # Errors
     ///
-    /// [`TlsError`]: some cannot be used, and the old ones stay in use.
+    /// [`TlsError`]: a file is unusable, and the previous credentials stay in use.
     pub fn reload_certificates(&self) -> Result<bool, TlsError> {
         self.node.credentials().reload()
     }
@@ -310,33 +312,34 @@ impl Server {
         &self.node.consensus
     }
 
-    /// Resolves when clients are served: a server of several has to find the others first. One that
-    /// [has failed](Self::failed) never gets there, so wait for both. Cancel safe.
+    /// Resolves when the server accepts clients. An ensemble member must first reach its peers. A
+    /// server that [has failed](Self::failed) never becomes ready, so wait for both. Cancel safe.
     pub async fn ready(&self) {
         self.node.readiness.ready().await;
     }
 
-    /// As [`Server::ready`], and with its vote, unless it is an observer: one that has come late or without its data
-    /// serves a moment before the ensemble can count on it. Cancel safe.
+    /// Like [`Server::ready`], but also waits until the server is a voter, unless it is an
+    /// observer. A server that joins late or without its data serves clients shortly before it
+    /// counts toward the quorum. Cancel safe.
     pub async fn voting(&self) {
         self.ready().await;
         self.node.consensus.voting().await;
     }
 
-    /// Tells `on_change` the term in which this server leads, or that it does not, now and whenever
-    /// that changes. Resolves when the Raft library has ended. Cancel safe.
+    /// Calls `on_change` now and on every change, with the term in which this server leads, or
+    /// `None` if it does not lead. Resolves when the Raft library has stopped. Cancel safe.
     pub async fn follow_leadership(&self, on_change: impl FnMut(Option<u64>)) {
         self.node.consensus.follow_leadership(on_change).await;
     }
 
-    /// Has this server stand for election at once, unless somebody leads: for one that knows the others
-    /// to be there, and need not wait for a timeout. Nobody has to vote for it.
+    /// Starts an election immediately, unless there is a leader. Callers that know the peers are
+    /// running can use this to skip the election timeout. The peers may still refuse their votes.
     pub async fn stand_for_election(&self) {
         self.node.consensus.stand_for_election().await;
     }
 
-    /// Ends a session as if it had been silent for its timeout. Returns a point of the log at which it
-    /// has ended, or `None` if this server does not lead.
+    /// Expires a session as if it had timed out. Returns a zxid by which the session has ended, or
+    /// `None` if this server does not lead.
     ///
     /// # Errors
     ///
@@ -350,23 +353,23 @@ impl Server {
         self.node.replica.reach(zxid).await;
     }
 
-    /// Looks at this server's copy of the state, which stands still for as long.
+    /// Calls `look` with this server's copy of the state. No entries are applied during the call.
     pub fn inspect<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         self.node.replica.inspect(look)
     }
 
-    /// What this server is in the ensemble just now.
+    /// Returns this server's current role in the ensemble.
     pub fn role(&self) -> Role {
         self.node.consensus.role()
     }
 
-    /// Who votes in the ensemble, if that is settled as far as this server knows.
+    /// Returns the ensemble's voters, or `None` if this server knows of no stable membership.
     pub fn voters(&self) -> Option<BTreeSet<u64>> {
         self.node.membership.voters()
     }
 
-    /// Resolves when the server cannot go on: its storage has failed. Nothing was acknowledged that
-    /// is not on disk. Cancel safe.
+    /// Resolves with the error when storage or consensus fails and the server cannot continue.
+    /// Every acknowledged write is on disk. Cancel safe.
     pub async fn failed(&self) -> String {
         let mut storage_failed = self.storage_failed.clone();
         tokio::select! {
@@ -377,15 +380,15 @@ impl Server {
         }
     }
 
-    /// Resolves when the state and the Raft library have answered, which takes no time unless they hang. The disk is
-    /// not asked: one that hangs is no better after a restart. Cancel safe.
+    /// Resolves when the state and the Raft library have responded, which is immediate unless they
+    /// hang. The disk is not checked, because a restart would not fix a hung disk. Cancel safe.
     pub async fn moves(&self) {
         self.node.replica.inspect(|_| ());
         self.node.readiness.moves().await;
     }
 
-    /// Resolves when this server is not to go on with its data, as those of another count: see
-    /// [`Server::begin_anew`]. Cancel safe.
+    /// Resolves when this server must stop using its data, because another ensemble's data takes
+    /// precedence: see [`Server::begin_anew`]. Cancel safe.
     pub async fn gives_way(&self) {
         let membership = &self.node.membership;
         let objection = async {
@@ -424,10 +427,13 @@ impl Server {
         }
     }
 
-    /// Stops, sets the data aside if no client has used them, and starts again with the same configuration.
-    /// Whoever runs a server does so when it [gives way](Self::gives_way): it has founded an ensemble with
-    /// others that were new, and one that was down meanwhile has come back with data; or its ensemble was
-    /// given up for a new one. Then it starts, and waits for people to decide.
+    /// Stops the server, sets its data aside if no client has used it, and restarts it with the
+    /// same configuration.
+    ///
+    /// Call this when the server [gives way](Self::gives_way). That happens if it bootstrapped an
+    /// ensemble with other new servers and a server that was down has since returned with data. It
+    /// also happens if its ensemble was replaced by a new one, in which case the server restarts
+    /// and waits for an operator's decision.
     ///
     /// # Errors
     ///
@@ -446,13 +452,13 @@ impl Server {
         Self::starting(origin).await
     }
 
-    /// Stops in order: leadership goes to another server first, so that no client waits for an
-    /// election; then no more clients, no more proposals, everything in the log on disk.
+    /// Shuts down gracefully. Leadership is transferred first, so that no client waits for an
+    /// election. The server then stops serving clients, stops proposing, and flushes the log.
     ///
     /// # Errors
     ///
-    /// [`StorageError`]: the log could not be closed cleanly. What was acknowledged is on disk all
-    /// the same.
+    /// [`StorageError`]: the log could not be closed cleanly. Acknowledged writes are still on
+    /// disk.
     pub async fn shutdown(mut self) -> Result<(), StorageError> {
         let leadership = &self.node.leadership;
         leadership

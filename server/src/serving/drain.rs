@@ -1,9 +1,9 @@
-//! Emptying a server before it stops, so that nobody notices.
+//! Drains a server before it stops, so that clients are not disrupted.
 //!
-//! A server that is drained hands over leadership, turns new clients away, and moves those it has to others:
-//! each between two requests, a few at a time, with their sessions. The same happens to the clients of a leader
-//! that is to serve none (`leaderServes=no`), and of a server whose disk is full (`room`). A drained server
-//! serves again once no other does.
+//! A draining server transfers leadership, rejects new clients, and moves its clients to other
+//! servers with their sessions, a few at a time and each between two requests. Clients are moved in
+//! the same way from a leader with `leaderServes=no` and from a server whose disk is full (`room`).
+//! A drained server resumes serving if no other server does.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -19,30 +19,34 @@ use crate::replica::outbox::{Disconnect, Inner, Outbox};
 use crate::serving::node::Node;
 use crate::serving::room::Writes;
 
-/// Between two looks at who is still there, and pauses: short, as those of a busy client are.
+/// The interval between checks for remaining and idle clients. It is short because a busy client
+/// pauses only briefly.
 const TURN: Duration = Duration::from_millis(10);
-/// All clients leave in so many turns: elsewhere each costs an entry of the log and a list of watches.
+/// The number of turns over which all clients are moved. Each move costs a log entry and a list of
+/// watches on another server.
 const TURNS: usize = 300;
-/// So few at least in a turn.
+/// The minimum quota of clients to move per turn.
 const LEAVING_MIN: usize = 2;
-/// A client that has said nothing for so long is unlikely to have a request on its way just now. Those that
-/// never pause so long are content with less and less.
+/// A client that has been idle for this long is unlikely to have a request in flight. The threshold
+/// shrinks over time, for clients that never pause this long.
 const QUIET: Duration = Duration::from_millis(20);
-/// Whoever never pauses is moved all the same after this; its client cannot know then what became of the
-/// requests on their way.
+/// After this time, even a client that never pauses is moved. It then cannot know the outcome of
+/// its in-flight requests.
 const QUIET_PATIENCE: Duration = Duration::from_secs(3);
-/// Whether this server has begun to lead, where a leader serves no clients.
+/// How often to check whether this server has become the leader, with `leaderServes=no`.
 const LEADER_LOOK: Duration = Duration::from_millis(500);
-/// Between two attempts to find another leader, and between two looks whether others serve clients.
+/// The interval between leadership transfer attempts, and between checks that other servers still
+/// serve clients.
 const OTHERS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Whether a server is being drained.
+/// A server's drain state.
 #[derive(Debug, Default)]
 pub struct Drain {
     is_draining: watch::Sender<bool>,
-    /// Even if nobody serves clients then.
+    /// True if the drain continues even when no other server serves clients.
     is_forced: Arc<AtomicBool>,
-    /// Connections of clients that the replica does not know: those on the etcd port.
+    /// The number of client connections that the replica does not track, namely those on the etcd
+    /// port.
     awaited: Arc<AtomicUsize>,
 }
 
@@ -76,13 +80,13 @@ impl Drain {
         *self.is_draining.borrow()
     }
 
-    /// Begins it, also if no other server serves clients.
+    /// Starts draining, even if no other server serves clients.
     pub fn force(&self) {
         self.set(true);
         self.is_forced.store(true, Relaxed);
     }
 
-    /// Begins it, or takes it back.
+    /// Starts or cancels draining.
     pub fn set(&self, is_draining: bool) {
         self.is_forced.store(false, Relaxed);
         let changed = self
@@ -112,7 +116,8 @@ impl Left {
 }
 
 impl Node {
-    /// Why clients are to go to other servers, if they are. Where there are no others they stay.
+    /// Returns the reason to move clients to other servers, if any. Clients stay if there is no
+    /// other server.
     pub(crate) fn sends_clients_away(&self) -> Option<Disconnect> {
         let has_others = || self.membership.quorum_size() > 1;
         if self.drain.is_draining() {
@@ -125,8 +130,8 @@ impl Node {
         (leads && has_others()).then_some(Disconnect::LeaderServesNot)
     }
 
-    /// What is left on a server that is being drained. One that is alone keeps its clients, as they have nowhere
-    /// to go.
+    /// Returns the remaining work of a drain. A standalone server keeps its clients, since they
+    /// have nowhere to go.
     pub(crate) fn left_to_drain(&self) -> Left {
         if self.membership.quorum_size() < 2 {
             return Left {
@@ -142,7 +147,7 @@ impl Node {
         }
     }
 
-    /// Waits until nothing is left to do, or until `timeout` is over.
+    /// Waits until the drain is complete or `timeout` elapses. Returns the remaining work.
     pub(crate) async fn drained(&self, timeout: Duration) -> Left {
         let deadline = Instant::now() + timeout;
         loop {
@@ -155,7 +160,8 @@ impl Node {
     }
 }
 
-/// Moves leadership and clients while they are to go, until `stop`.
+/// Moves leadership and clients to other servers whenever that is required, until `stop` is
+/// cancelled.
 pub(crate) async fn run(server: Arc<Node>, stop: CancellationToken) {
     let mut since: Option<Moving> = None;
     let mut draining = server.drain.is_draining.subscribe();
@@ -201,7 +207,7 @@ pub(crate) async fn run(server: Arc<Node>, stop: CancellationToken) {
     }
 }
 
-/// The state of a move.
+/// The progress of moving clients to other servers.
 struct Moving {
     begun: Instant,
     per_turn: usize,
@@ -237,7 +243,7 @@ impl Moving {
         is_due
     }
 
-    /// Sends some of the clients away.
+    /// Disconnects the next few clients.
     fn turn(&mut self, server: &Node, reason: Disconnect) {
         let connections = server.replica.connections();
         self.per_turn = self
@@ -257,12 +263,13 @@ impl Moving {
     }
 }
 
-/// Whether it has a session that can go on elsewhere.
+/// Returns true if the connection has a session that can resume on another server.
 fn is_to_go(inner: &Inner) -> bool {
     inner.session().is_some() && !inner.is_read_only()
 }
 
-/// Has a client leave that has a session, if it has said nothing for `quiet`; if that is nothing, in any case.
+/// Disconnects a client with a resumable session if it has been idle for `quiet`, or
+/// unconditionally if `quiet` is zero. Returns true if it did so.
 fn leaves(outbox: &Outbox, reason: Disconnect, now_us: u64, quiet: Duration) -> bool {
     let mut inner = outbox.lock();
     if !is_to_go(&inner) {

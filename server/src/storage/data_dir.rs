@@ -1,9 +1,9 @@
-//! The directories of one server: who may use them, and which server they belong to.
+//! A server's data directories: their locks and their identity.
 //!
-//! [`DataDir::open`] locks both directories, so that no second process can use them. The file
-//! `identity` names ensemble and server. Every other file repeats them, so a misplaced file is
-//! noticed. A directory with an identity must have its log: if that is missing, the server may have
-//! voted and acknowledged what is no longer there, so it is an error.
+//! [`DataDir::open`] locks both directories, so that no second process can use them. The `identity`
+//! file records the ensemble and server IDs. Every other file repeats them, so a misplaced file is
+//! detected. A missing log is an error once a directory has an identity, because the server may
+//! have lost votes and acknowledged entries.
 
 use std::fs;
 use std::io::{self, Read, Seek, Write};
@@ -35,17 +35,17 @@ const LENGTH: usize = 64;
 /// The server and the ensemble that files belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The ensemble's id: drawn at random by whoever proposes it.
+    /// The ensemble ID, chosen at random by the server that proposes the ensemble.
     pub cluster: u64,
-    /// The server.
+    /// The server ID.
     pub server: u64,
-    /// Drawn when the directory was initialised. It tells these data from any that the server had
-    /// before.
+    /// Chosen at random when the directory is initialised, to distinguish this data from any that
+    /// the server had before.
     pub incarnation: u64,
 }
 
 impl Identity {
-    /// Refuses a file of another server or ensemble.
+    /// Rejects a file that belongs to another server or ensemble.
     pub(crate) fn check(
         &self,
         path: &Path,
@@ -65,15 +65,16 @@ impl Identity {
     }
 }
 
-/// The older ensembles that these data come from, if a new one was made of them.
+/// The predecessors of an ensemble that was created from existing data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Continued {
-    /// Ids of the replaced ensembles, the last one first; 0 for none.
+    /// IDs of the replaced ensembles, most recent first; 0 for none.
     pub(crate) ensembles: [u64; 4],
     /// The first zxid of the present ensemble.
     pub(crate) since: i64,
-    /// Bit N is set if `ensembles[N]` was left by a standalone configuration and not by a command, so that it may still be
-    /// in use. Earlier releases neither write nor read it.
+    /// Bit N is set if the server left `ensembles[N]` through a standalone configuration instead of
+    /// a command, so that ensemble may still be in use. Earlier releases neither write nor read
+    /// this field.
     pub(crate) forks: u8,
     /// Bit N is set if a backup was restored between `ensembles[N]` and the ensemble that these data were made from. Release
     /// 0.3.0 neither writes nor reads it.
@@ -85,11 +86,12 @@ pub(crate) struct Continued {
     pub(crate) was_single: bool,
 }
 
-/// Stands for the ensemble of Apache ZooKeeper that data were taken over from: those have no id.
+/// The placeholder ID of an Apache ZooKeeper ensemble that data was migrated from, since ZooKeeper
+/// ensembles have no ID.
 const ZOOKEEPER: u64 = u64::from_be_bytes(*b"ZooKeepr");
 
 impl Continued {
-    /// Of data that were taken over from ZooKeeper.
+    /// Returns the history of data that was migrated from ZooKeeper.
     pub(crate) fn of_zookeeper(since: Zxid) -> Self {
         Self::default().and(ZOOKEEPER, since.0)
     }
@@ -109,12 +111,14 @@ impl Continued {
         ancestors.filter_map(move |(id, bit)| (forks & bit == 0).then_some(id))
     }
 
-    /// Returns true if an earlier release has made these data from another ensemble's, for a server that listed only itself.
+    /// Returns true if an earlier release forked this data from another ensemble's, for a server
+    /// that listed only itself.
     pub(crate) fn is_fork(&self) -> bool {
         self.forks & 1 == 1
     }
 
-    /// The ids, each with the mask of its bit in `forks` and `copies`.
+    /// Returns the IDs of the preceding Quorate ensembles, each with the mask of its bit in `forks`
+    /// and `copies`.
     pub(crate) fn ancestors(&self) -> impl Iterator<Item = (u64, u8)> + use<> {
         let ancestors = self.ensembles.into_iter().zip([1, 2, 4, 8]);
         ancestors.filter(|(id, _)| *id != 0 && *id != ZOOKEEPER)
@@ -154,7 +158,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Whether a server has begun to use the directory for snapshots.
+    /// Returns true if a server has initialised `data` as its snapshot directory.
     pub fn is_used(data: &Path) -> bool {
         data.join(IDENTITY_FILE).exists()
     }
@@ -171,12 +175,13 @@ impl DataDir {
         u8::try_from(identity?.server).ok()
     }
 
-    /// Whether a server was ever started on the folder, for its log or its snapshots. It may have come to nothing.
+    /// Returns true if a server was ever started with `folder` as its log or snapshot directory,
+    /// even if that startup did not complete.
     pub(crate) fn was_opened(folder: &Path) -> bool {
         folder.join(LOCK).exists() || Self::is_used(folder) || Self::has_log(folder)
     }
 
-    /// Whether a server has had its log in the folder.
+    /// Returns true if `folder` contains log segments.
     pub fn has_log(folder: &Path) -> bool {
         inspect::sequences(&RealDisk, folder).is_ok_and(|segments| !segments.is_empty())
     }
@@ -197,7 +202,7 @@ impl DataDir {
         Self::with_disk(disk, data, log, locks)
     }
 
-    /// The same on any disk and without locks, for tests and simulation.
+    /// Opens the directories on `disk` without locking them, for tests and simulation.
     pub fn open_on(disk: Arc<dyn Disk>, data: &Path, log: &Path) -> Result<DataDir, StorageError> {
         for folder in [data, log] {
             create_folder(&*disk, folder)?;
@@ -206,7 +211,8 @@ impl DataDir {
         Self::with_disk(disk, data, log, Vec::new())
     }
 
-    /// The same for reading only. Refuses directories that a crash has left half moved.
+    /// Opens the directories for reading only, without locking them. Fails if a crash interrupted a
+    /// move of their files.
     pub(crate) fn look(
         disk: Arc<dyn Disk>,
         data: &Path,
@@ -231,8 +237,8 @@ impl DataDir {
     ) -> Result<DataDir, StorageError> {
         let (identity, continued, origin) = split(read_identity(&*disk, data)?);
         if identity.is_some() {
-            // After a failed sync, names may exist only in the page cache if just the process was
-            // restarted.
+            // After a failed sync and a process restart, directory entries may exist only in the
+            // page cache.
             for folder in [data, log] {
                 disk.sync_folder(folder)
                     .map_err(StorageError::during("sync", folder))?;
@@ -254,7 +260,7 @@ impl DataDir {
         (&self.disk, &self.data, &self.log)
     }
 
-    /// Reads the identity again, as the files were replaced.
+    /// Rereads the identity after the files were replaced.
     pub(super) fn read_again(&mut self) -> Result<(), StorageError> {
         (self.identity, self.continued, self.origin) =
             split(read_identity(&*self.disk, &self.data)?);
@@ -266,17 +272,19 @@ impl DataDir {
         self.identity
     }
 
-    /// The older ensembles that these data come from.
+    /// Returns the predecessor ensembles of this data.
     pub(crate) fn continued(&self) -> Continued {
         self.continued
     }
 
-    /// Sets them for directories that are about to be [initialised](DataDir::initialize).
+    /// Sets the predecessor ensembles for directories that are about to be
+    /// [initialised](DataDir::initialize).
     pub(crate) fn set_continued(&mut self, continued: Continued) {
         self.continued = continued;
     }
 
-    /// `None` if an earlier release has initialised the directories, or if `quorate recover` has.
+    /// Returns the ensemble's origin, or `None` if an earlier release or `quorate recover`
+    /// initialised the directories.
     pub(crate) fn origin(&self) -> Option<StoredOrigin> {
         self.origin
     }
@@ -286,12 +294,12 @@ impl DataDir {
         self.origin = origin;
     }
 
-    /// Whether the server is still joining its ensemble.
+    /// Returns the marker that records whether the server is still joining its ensemble.
     pub fn joining(&self) -> Joining {
         Joining::new(Arc::clone(&self.disk), self.data.clone())
     }
 
-    /// Refuses the directories of another server.
+    /// Fails if the directories belong to a server other than `server`.
     pub fn check_server(&self, server: u64) -> Result<(), StorageError> {
         let Some(found) = self.identity else {
             return Ok(());
@@ -300,7 +308,7 @@ impl DataDir {
         ours.check(&self.data.join(IDENTITY_FILE), found.cluster, found.server)
     }
 
-    /// Refuses directories that have data although they have no identity.
+    /// Fails if the directories contain data but no identity.
     pub(crate) fn check_new(&self) -> Result<(), StorageError> {
         if let Some(path) = snapshots::first_with_contents(&*self.disk, &self.data)? {
             let what = "this snapshot holds data, but the directory's identity file is missing";
@@ -309,7 +317,7 @@ impl DataDir {
         Log::check_absent(&*self.disk, &self.log)
     }
 
-    /// Makes new directories this server's: an empty log first, then the identity.
+    /// Initialises new directories for this server: creates an empty log, then writes the identity.
     pub fn initialize(
         &mut self,
         identity: Identity,
@@ -318,8 +326,8 @@ impl DataDir {
         self.make_ours(identity, options, None, |_| Ok(()))
     }
 
-    /// As [`DataDir::initialize`], with a first snapshot that `write` writes. The log begins as if
-    /// all entries up to `covered` had been purged, so it requires a snapshot.
+    /// Like [`DataDir::initialize`], with an initial snapshot produced by `write`. The log begins
+    /// as if all entries up to `covered` had been purged, so it requires that snapshot.
     pub(crate) fn initialize_after(
         &mut self,
         identity: Identity,
@@ -330,8 +338,8 @@ impl DataDir {
         self.make_ours(identity, options, Some(covered), write)
     }
 
-    /// Writes the identity last, as it promises that everything else is there. After a crash before
-    /// that the directories still count as new.
+    /// Initialises the directories. The identity is written last, because its presence implies that
+    /// all other files exist. After an earlier crash, the directories still count as new.
     fn make_ours(
         &mut self,
         identity: Identity,
@@ -354,7 +362,7 @@ impl DataDir {
         self.write_identity(identity)
     }
 
-    /// Writes a lost identity again.
+    /// Restores a lost identity file.
     pub(crate) fn adopt(&mut self, identity: Identity) -> Result<(), StorageError> {
         match self.identity {
             Some(_) => Ok(()),
@@ -395,7 +403,8 @@ impl DataDir {
             on_fatal,
             check,
         )?;
-        // The log is worth nothing without the rest.
+        // The log is unusable without the data directory, so it also fails if the identity file
+        // disappears.
         let path = self.data.join(IDENTITY_FILE);
         let file = self.disk.open(&path);
         log.watch(
@@ -414,7 +423,7 @@ impl DataDir {
         )
     }
 
-    /// The identity, which has to exist by now.
+    /// Returns the identity, or an error if the directories are not initialised.
     pub fn known_identity(&self) -> Result<Identity, StorageError> {
         self.identity.ok_or_else(|| StorageError::Missing {
             path: self.data.join(IDENTITY_FILE),
@@ -447,7 +456,8 @@ fn is_same_folder(first: &Path, second: &Path) -> bool {
     }
 }
 
-/// Overwrites the previous text, so that no more space is needed.
+/// Writes this process's ID to the lock file. Overwrites in place, so that no additional disk space
+/// is needed.
 fn write_holder(file: &mut fs::File) -> io::Result<()> {
     let holder = std::process::id().to_string();
     file.write_all(holder.as_bytes())?;
@@ -473,8 +483,8 @@ fn lock(folder: &Path) -> Result<fs::File, StorageError> {
     match file.try_lock() {
         Ok(()) => {
             match write_holder(&mut file) {
-                // A server with a full disk has to start all the same: its log has space in
-                // reserve, and it may be needed for a majority.
+                // A server must start even on a full disk: its log has reserved space, and it may
+                // be needed for a majority.
                 Err(error) if !is_no_space(&error) => Err(not_writable(error)),
                 _ => Ok(file),
             }
@@ -518,8 +528,10 @@ fn encode(identity: Identity) -> [u8; LENGTH] {
     with_checksum(bytes)
 }
 
-/// Follows the identity if there are older ensembles: `ensembles 4 * u64 | since i64 | forks u8 | copies u8 |
-/// was_single u8 | zeros | checksum u32`. The first release ignores it.
+/// Encodes the predecessor ensembles, in the optional block after the identity. The first release
+/// ignores this block.
+///
+/// `ensembles 4 * u64 | since i64 | forks u8 | copies u8 | was_single u8 | zeros | checksum u32`
 fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
     for (place, ensemble) in bytes.chunks_exact_mut(8).zip(continued.ensembles) {
@@ -532,7 +544,8 @@ fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
     with_checksum(bytes)
 }
 
-/// Follows the older ensembles: `origin 6 * u64 | zeros | checksum u32`. Releases up to 0.2.0 ignore it.
+/// Encodes the origin, in the block after the predecessor ensembles:
+/// `origin 6 * u64 | zeros | checksum u32`. Releases up to 0.2.0 ignore this block.
 fn encode_origin(origin: &StoredOrigin) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
     for (place, word) in bytes.chunks_exact_mut(8).zip(origin) {

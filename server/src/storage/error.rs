@@ -1,7 +1,7 @@
-//! Errors of the storage. Each text is one line that says what is wrong and what to do.
+//! Storage errors. Each message is one line that states the problem and the remedy.
 //!
-//! Errors can be cloned, because one failure answers every caller that waits. A [`StorageError`]
-//! stops the server or prevents its start, and never reaches a client.
+//! Errors can be cloned, because one failure is returned to every waiting caller. A
+//! [`StorageError`] stops the server or prevents startup, and never reaches a client.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,21 +9,17 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-/// A failure of storage.
 #[derive(Clone, Debug, Error)]
 pub enum StorageError {
-    /// The path is no directory.
+    /// The path is not a directory.
     #[error("{path} is not a directory; specify a directory, or move the file away")]
     NotAFolder {
-        /// The path.
         path: PathBuf,
     },
     /// The directory is not writable.
     #[error("cannot write to {path} ({source}); {}", advice(source))]
     NotWritable {
-        /// The directory.
         path: PathBuf,
-        /// The system's error.
         source: Arc<io::Error>,
     },
     /// Another process uses the directory.
@@ -32,33 +28,30 @@ pub enum StorageError {
          directory, or stop that server if you need its files"
     )]
     Locked {
-        /// The directory.
         path: PathBuf,
         /// The process that holds the lock, if known.
         holder: String,
     },
-    /// Written by a later release.
+    /// The file was written by a later release.
     #[error(
         "{path} has format version {found}, but this release reads up to {supported}; run the release that wrote \
          it, or a later one"
     )]
     NewerFormat {
-        /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The file's format version.
         found: u32,
-        /// The newest version known here.
+        /// The newest version that this release reads.
         supported: u32,
     },
-    /// The bytes are not what was written.
+    /// The file is corrupt.
     #[error(
         "{path} is damaged at byte {offset}: {what}; nothing was changed. Keep the files, \
          and rebuild this server from its peers or restore a backup"
     )]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// Where in it.
+        /// The byte offset of the damage.
         offset: u64,
         /// The kind of damage.
         what: String,
@@ -69,9 +62,8 @@ pub enum StorageError {
          from its peers or a backup"
     )]
     Missing {
-        /// The file or folder.
         path: PathBuf,
-        /// How that is known.
+        /// The evidence that the file should exist.
         what: String,
     },
     /// The file belongs to another server or ensemble.
@@ -80,7 +72,6 @@ pub enum StorageError {
          {cluster:016x}; check the configured directories and server id"
     )]
     Foreign {
-        /// The file.
         path: PathBuf,
         /// Ensemble id in the file.
         found_cluster: u64,
@@ -97,7 +88,6 @@ pub enum StorageError {
          and move the file away only if the directory is correct"
     )]
     ForeignSnapshot {
-        /// The file.
         path: PathBuf,
         /// Ensemble id in the file.
         found_cluster: u64,
@@ -111,21 +101,18 @@ pub enum StorageError {
          back, or rebuild this server from its peers or a backup"
     )]
     Gone {
-        /// Where it should be.
+        /// The path at which the file was opened.
         path: PathBuf,
     },
-    /// The disk has refused an operation. After a failed write or sync of the log this is final:
-    /// the page cache may differ from the disk.
+    /// An I/O operation failed. A failed write or sync of the log is fatal, because the page cache
+    /// may differ from the disk.
     #[error("cannot {operation} {path} ({source}); {}", advice(source))]
     Io {
-        /// The operation.
         operation: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The system's error.
         source: Arc<io::Error>,
     },
-    /// An entry was appended with a gap before it: a bug of the caller.
+    /// An appended entry does not directly follow the last one, which is a bug in the caller.
     #[error(
         "the log continues at index {expected}, but index {found} was appended; report this bug"
     )]
@@ -138,9 +125,9 @@ pub enum StorageError {
     /// The entry is longer than the limit.
     #[error("an entry of {length} bytes exceeds the limit of {limit}; lower the request limit")]
     EntryTooLarge {
-        /// Its length.
+        /// The payload length in bytes.
         length: usize,
-        /// The longest allowed.
+        /// The maximum payload length in bytes.
         limit: usize,
     },
     /// The log was closed.
@@ -157,7 +144,6 @@ struct Refusal {
 }
 
 impl StorageError {
-    /// An I/O error during `operation` on `path`.
     pub(crate) fn io(operation: &'static str, path: &Path, source: io::Error) -> StorageError {
         StorageError::Io {
             operation,
@@ -181,7 +167,7 @@ impl StorageError {
         )
     }
 
-    /// [`StorageError::io`], for `map_err`.
+    /// Returns a closure that calls [`StorageError::io`], for `map_err`.
     pub(crate) fn during(
         operation: &'static str,
         path: &Path,
@@ -189,7 +175,6 @@ impl StorageError {
         move |source| StorageError::io(operation, path, source)
     }
 
-    /// Damage at `offset`.
     pub(crate) fn damaged(path: &Path, offset: u64, what: impl Into<String>) -> StorageError {
         StorageError::Damaged {
             path: path.to_owned(),
@@ -214,12 +199,12 @@ impl StorageError {
         })
     }
 
-    /// Whether the disk or the quota is full, which may pass.
+    /// Returns true if the disk is full or the quota is exceeded, which may be temporary.
     pub(crate) fn is_no_space(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if is_no_space(source))
     }
 
-    /// Whether a file could not be opened because there are too many open files, which may pass.
+    /// Returns true if file descriptors are exhausted, which may be temporary.
     pub(crate) fn is_out_of_descriptors(&self) -> bool {
         matches!(self, StorageError::Io { source, .. } if is_out_of_descriptors(source))
     }
@@ -233,13 +218,13 @@ pub(crate) fn is_no_space(error: &io::Error) -> bool {
     )
 }
 
-/// What to do about a refusal of the system.
+/// Returns the operator advice for an I/O error.
 fn advice(error: &io::Error) -> &'static str {
     if let Some(Refusal { advice, .. }) = error.get_ref().and_then(|it| it.downcast_ref()) {
         return advice;
     }
     match error.kind() {
-        // A server that runs goes on by itself then.
+        // No restart is needed: a running server resumes automatically.
         _ if is_no_space(error) => "free some space on the disk, or enlarge it",
         _ if is_out_of_descriptors(error) => {
             "raise the server's limit on open files (LimitNOFILE, ulimit -n)"

@@ -1,7 +1,7 @@
-//! The file operations that the storage uses.
+//! The file system abstraction used by the storage layer.
 //!
-//! [`RealDisk`] is the operating system, and `memory` is a disk that loses what was not synced. No
-//! method hides a failure, and none retries a sync: after a failed fsync the kernel may have
+//! [`RealDisk`] uses the operating system, and `memory` simulates a disk that loses unsynced data.
+//! No method hides a failure, and none retries a sync: after a failed fsync the kernel may have
 //! dropped the data and report success the next time (Rebello et al., "Can Applications Recover
 //! from fsync Failures?", ATC 2020).
 
@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use crate::system::{ownership, platform};
 
-/// Directories and file names. Paths are complete. A name becomes durable only by
-/// [`Disk::sync_folder`].
+/// Operations on directories and file names. Methods take full paths. A name becomes durable only
+/// after [`Disk::sync_folder`].
 pub trait Disk: Debug + Send + Sync + 'static {
     /// Creates a directory that only its owner can use, and its parents, durably.
     fn create_folder(&self, path: &Path) -> io::Result<()>;
-    /// Creates a file that must not exist yet, for its owner alone.
+    /// Creates a file that only its owner can access. Fails if the file exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
     /// Opens an existing file to read and write.
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
@@ -33,28 +33,29 @@ pub trait Disk: Debug + Send + Sync + 'static {
         let _ = folder;
         Ok(())
     }
-    /// The names of the files in a folder, in ascending order.
+    /// Returns the names of the files in a directory, in ascending order.
     fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
-    /// Makes the names in a folder durable.
+    /// Makes a directory's entries durable.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
-    /// How long the log's next sync takes, if it `begins`; otherwise how much longer. Only a
-    /// simulated disk answers, as it cannot block.
+    /// Returns the duration of the log's next sync if `begins` is true, and otherwise any remaining
+    /// delay. Only a simulated disk reports a delay, because it cannot block.
     fn sync_takes(&self, begins: bool) -> Option<Duration> {
         begins.then_some(Duration::ZERO)
     }
-    /// The room on the file system of a folder; `None` if that is unknown.
+    /// Returns the free space on the file system that contains `folder`, or `None` if it is
+    /// unknown.
     fn room(&self, folder: &Path) -> Option<Room> {
         let _ = folder;
         None
     }
 }
 
-/// The room on a file system.
+/// The free space on a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
     /// Bytes that this process may still write.
     pub free: u64,
-    /// Whether nothing can be written at all, whatever is free.
+    /// Whether the file system is mounted read-only.
     pub is_read_only: bool,
 }
 
@@ -71,21 +72,20 @@ pub trait File: Debug + Send + Sync + 'static {
     fn sync_all(&self) -> io::Result<()>;
     /// Reserves disk space for the first `length` bytes, which read as zeros where never written.
     fn allocate(&self, length: u64) -> io::Result<()>;
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     fn set_length(&self, length: u64) -> io::Result<()>;
-    /// The file's length.
     fn length(&self) -> io::Result<u64>;
-    /// Asks for later reads to come from the disk and not from the page cache. Only a hint, without
-    /// effect on dirty pages.
+    /// Requests that later reads come from the disk instead of the page cache. This is only a hint,
+    /// and does not affect dirty pages.
     fn forget_cached(&self) -> io::Result<()>;
-    /// Whether `path` leads to this very file, and not to another one or nowhere.
-    /// The default is true, so a file that was moved or deleted goes unnoticed.
+    /// Returns true if `path` still refers to this file. The default implementation always returns
+    /// true, so it does not detect a moved or deleted file.
     fn is_at(&self, _path: &Path) -> io::Result<bool> {
         Ok(true)
     }
 }
 
-/// Returns true if both paths exist on one file system of the operating system.
+/// Returns true if both paths exist and are on the same file system.
 pub(crate) fn is_on_one_disk(one: &Path, other: &Path) -> bool {
     let device = |path| fs::metadata(path).ok().map(|found| found.dev());
     device(one).is_some() && device(one) == device(other)
@@ -113,7 +113,7 @@ pub fn write_all_at(file: &dyn File, mut bytes: &[u8], mut offset: u64) -> io::R
     Ok(())
 }
 
-/// Fills `bytes`. Fails if the file ends before.
+/// Fills `bytes` from `offset`. Fails if the file ends first.
 pub fn read_exact_at(file: &dyn File, mut bytes: &mut [u8], mut offset: u64) -> io::Result<()> {
     while !bytes.is_empty() {
         match file.read_some_at(bytes, offset) {
@@ -129,7 +129,7 @@ pub fn read_exact_at(file: &dyn File, mut bytes: &mut [u8], mut offset: u64) -> 
     Ok(())
 }
 
-/// Large enough for one request to most disks, small enough for the binary.
+/// Large enough to fill one I/O request on most disks, and small enough not to bloat the binary.
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
 
 /// Truncates `bytes` to `length`, or pads it with zeros. In unoptimized builds, `Vec::resize` writes one byte at a time.
@@ -154,16 +154,17 @@ pub fn write_zeros(file: &dyn File, mut from: u64, to: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes a small file, new or in place of another one, whose permissions it gets. Whoever reads it, also after a power
-/// cut, finds the old contents or the new ones, and the new ones once this has returned.
+/// Atomically creates or replaces a small file, preserving its permissions. Readers see either the
+/// old or the new contents, even after a power failure. The new contents are durable once this
+/// returns.
 ///
 /// # Errors
 ///
-/// The system's. The file may be the old one or the new one then.
+/// Returns any I/O error. The file may then have either the old or the new contents.
 pub fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".tmp");
-    // An interrupted write may have left one, perhaps as another user.
+    // An interrupted write may have left a temporary file, possibly owned by another user.
     fs::remove_file(&beside).ok();
     let mut file = ownership::create_file(Path::new(&beside), 0o666)?;
     if let Ok(old) = fs::metadata(path) {
@@ -175,11 +176,12 @@ pub fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
     sync_name(path)
 }
 
-/// Makes the name of a file or folder durable, which syncing the file itself does not (fsync(2)).
+/// Makes the name of a file or directory durable, which syncing the file itself does not do
+/// (fsync(2)).
 ///
 /// # Errors
 ///
-/// The system's.
+/// Fails if the parent directory cannot be opened or synced.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(folder) if folder != Path::new("") => RealDisk.sync_folder(folder),
@@ -187,7 +189,7 @@ pub fn sync_name(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The operating system's files.
+/// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
@@ -200,7 +202,7 @@ impl RealDisk {
         Ok(Self::opened(fs::File::open(path)?))
     }
 
-    /// A file that is open already.
+    /// Wraps an open file.
     pub(crate) fn opened(file: fs::File) -> Arc<dyn File> {
         Arc::new(RealFile(file))
     }
@@ -259,7 +261,7 @@ impl Disk for RealDisk {
 
     fn room(&self, folder: &Path) -> Option<Room> {
         let found = rustix::fs::statvfs(folder).ok()?;
-        // Some file systems in user space do not say.
+        // Some FUSE file systems do not report their size.
         (found.f_blocks > 0).then(|| Room {
             free: found.f_bavail.saturating_mul(found.f_frsize),
             is_read_only: found.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
@@ -287,7 +289,8 @@ impl File for RealFile {
     fn allocate(&self, length: u64) -> io::Result<()> {
         match rustix::io::retry_on_intr(|| platform::allocate(&self.0, length)) {
             Ok(()) => Ok(()),
-            // Some file systems cannot reserve space. Then writing the zeros takes it.
+            // Some file systems cannot preallocate. The space is then allocated when the zeros are
+            // written.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
                 self.set_length(length.max(self.length()?))
             }

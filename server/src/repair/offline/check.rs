@@ -1,9 +1,10 @@
-//! Checks whether a server's files are sound, and what a start would do with them.
+//! Checks the integrity of a server's files, and predicts what startup would do with them.
 //!
-//! It checks every checksum of every segment and snapshot, including those that a start would skip.
-//! As far as possible it also checks that each snapshot has the digest that it names, that the log
-//! leads from each snapshot to the next, that every state on the way is sound, and that every entry
-//! can be read. [`Report::start`] comes from the code of a start.
+//! The check verifies every checksum of every segment and snapshot, including those that startup
+//! would skip. Where possible, it also verifies that each snapshot matches its recorded digest,
+//! that replaying the log leads from each snapshot to the next, that the resulting states are
+//! consistent, and that every entry can be decoded. [`Report::start`] is computed with the real
+//! startup code.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,62 +32,54 @@ use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
 use crate::storage::unusable;
 use crate::storage::{Identity, StorageError};
 
-/// Most contradictions to report of one state.
+/// Maximum number of inconsistencies reported per state.
 const FLAWS_MAX: usize = 20;
 
-/// The findings.
+/// The result of checking a server's files.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The folder of the snapshots.
+    /// The snapshot directory.
     pub data_dir: PathBuf,
-    /// The folder of the log.
+    /// The log directory.
     pub log_dir: PathBuf,
-    /// The server that they belong to; `None` if they have no identity.
+    /// The server that owns the directories; `None` if they have no identity.
     pub identity: Option<Owner>,
     /// A summary of the log; `None` if there is none or it cannot be read.
     pub log: Option<LogSummary>,
-    /// All segments.
     pub segments: Vec<SegmentSummary>,
     /// All snapshots, the newest first.
     pub snapshots: Vec<SnapshotSummary>,
     /// The state after everything that is known to be committed.
     pub state: Option<StateSummary>,
-    /// Everything that is wrong.
     pub problems: Vec<Problem>,
-    /// Harmless findings that are worth knowing.
+    /// Informational findings that need no action.
     pub notes: Vec<String>,
-    /// What a start would do.
+    /// What startup would do.
     pub start: Start,
 }
 
 /// The owner of the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Owner {
-    /// The ensemble.
     pub cluster: u64,
-    /// The server.
     pub server: u64,
-    /// Drawn when the directory was initialised.
+    /// Chosen at random when the directory was initialised.
     pub incarnation: u64,
 }
 
 /// An entry's term and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct At {
-    /// Its leader's term.
     pub term: u64,
-    /// Its index.
     pub index: u64,
 }
 
-/// A vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Ballot {
-    /// The term.
     pub term: u64,
     /// The candidate.
     pub server: u64,
-    /// Whether it was elected.
+    /// Whether the candidate was elected.
     pub elected: bool,
 }
 
@@ -97,43 +90,36 @@ pub struct LogSummary {
     pub purged: Option<At>,
     /// The last entry.
     pub last: Option<At>,
-    /// The last one known to be committed.
+    /// The last entry known to be committed.
     pub committed: Option<At>,
     /// The last vote.
     pub vote: Option<Ballot>,
-    /// How many entries there are.
     pub entries: u64,
-    /// Whether the server was stopped properly or was idle.
+    /// Whether the log ends with a seal, because the server was idle or shut down cleanly.
     pub sealed: bool,
 }
 
-/// One segment.
+/// A summary of one log segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SegmentSummary {
-    /// The file.
     pub path: PathBuf,
-    /// Its length.
     pub bytes: u64,
     /// The number of valid batches.
     pub batches: u64,
-    /// The number of entries in them.
+    /// The number of entries in the valid batches.
     pub entries: u64,
-    /// The first index.
     pub first: Option<u64>,
-    /// The last index.
     pub last: Option<u64>,
 }
 
-/// One snapshot.
+/// A summary of one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SnapshotSummary {
-    /// The file.
     pub path: PathBuf,
-    /// Its length.
     pub bytes: u64,
-    /// The last entry in it.
+    /// The last entry that the snapshot covers.
     pub last: Option<At>,
-    /// Its state; `None` if it cannot be read.
+    /// `None` if the state cannot be read.
     pub state: Option<StateSummary>,
 }
 
@@ -144,77 +130,76 @@ pub struct StateSummary {
     pub zxid: i64,
     /// The digest by which replicas compare states.
     pub digest: u64,
-    /// Counted as ZooKeeper does.
+    /// The number of znodes, counted as ZooKeeper does.
     pub znodes: u64,
-    /// How many of them are ephemeral.
+    /// The number of ephemeral znodes.
     pub ephemerals: u64,
     /// Open sessions.
     pub sessions: u64,
     /// The size of all paths and data.
     pub data_bytes: u64,
-    /// Of the key-value store, if it is open: how many keys it has, and its revision.
+    /// The number of keys in the key-value store. This and `revision` are `None` unless the store
+    /// is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 }
 
-/// A problem.
+/// A defect found in a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Problem {
-    /// The file.
     pub path: PathBuf,
-    /// The place in the file.
+    /// The byte offset in the file, if known.
     pub offset: Option<u64>,
-    /// A description.
     pub what: String,
 }
 
-/// What a start would do.
+/// What startup would do with the files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "verdict")]
 pub enum Start {
-    /// Begin without data: no server has used these directories.
+    /// Start empty, because no server has used these directories.
     New,
-    /// Go on from what Apache ZooKeeper has left.
+    /// Migrate the data that Apache ZooKeeper has left.
     TakesOver {
         /// ZooKeeper's last write.
         last_zxid: i64,
-        /// Counted as ZooKeeper does.
+        /// The number of znodes, counted as ZooKeeper does.
         znodes: u64,
         /// Open sessions.
         sessions: u64,
     },
-    /// Start with everything that is there.
+    /// Start with all existing data.
     Starts,
-    /// Start without an incomplete write at the end, which was never acknowledged.
+    /// Start after truncating a torn final write, which was never acknowledged.
     CutsOff {
-        /// The segment.
         path: PathBuf,
-        /// Where it begins.
+        /// The offset of the torn write in the segment.
         offset: u64,
-        /// Its length.
+        /// The length of the torn write.
         bytes: u64,
     },
     /// Refuse to start, without changing anything.
     Refuses {
-        /// The error.
+        /// The startup error message.
         why: String,
     },
 }
 
 impl Report {
-    /// Whether there are no problems.
+    /// Returns true if no problem was found and the server would start.
     pub fn is_sound(&self) -> bool {
         self.problems.is_empty() && !matches!(self.start, Start::Refuses { .. })
     }
 }
 
-/// Checks everything.
+/// Runs all checks on a server's directories.
 ///
 /// # Errors
 ///
-/// [`StorageError`]: the directories cannot be read at all. Problems in them are no errors here.
+/// [`StorageError`]: the directories cannot be read at all. Damage inside them is listed in the
+/// report instead.
 pub fn check(folders: &Folders) -> Result<Report, StorageError> {
     check_and_inspect(folders, None, &mut |_| {})
 }
@@ -231,7 +216,7 @@ pub(crate) fn check_with_acls(
     Ok((report, acls))
 }
 
-/// Its last call has the state that a server would start with.
+/// A callback for loaded states. The last call receives the state that a server would start with.
 type Inspect<'a> = &'a mut dyn FnMut(&State);
 
 fn check_and_inspect(
@@ -288,11 +273,11 @@ fn check_and_inspect(
             refuse(&mut report, &error);
         }
     }
-    // A backup is a file, and has nothing of ZooKeeper's.
+    // A backup is a single file, and contains no ZooKeeper data.
     if folders.data().is_dir() && !config.is_some_and(|config| config.ignore_zookeeper_data) {
         check_return(folders, config, &mut report, inspect);
     }
-    // Only data that a command has prepared can be given to another server.
+    // Only data prepared by a command can be used by a server with a different ID.
     if let Some(config) = config
         && let Err(error) = folders.dir.check_server(config.server_id.into())
         && !(config.is_ensemble() && is_prepared(folders).unwrap_or(false))
@@ -317,7 +302,8 @@ fn check_etcds(folders: &Folders, config: Option<&Settings>, report: &mut Report
     }
 }
 
-/// ZooKeeper may have gone on from these data.
+/// Checks whether ZooKeeper has run since this data was migrated or exported, which makes the data
+/// stale.
 fn check_return(
     folders: &Folders,
     config: Option<&Settings>,
@@ -361,7 +347,8 @@ fn takes_over(left: &Restored, report: &mut Report, inspect: Inspect<'_>) {
     }
 }
 
-/// Checks directories without an identity: a start begins without data, unless there are some.
+/// Checks directories without an identity. A server starts empty on them, unless they contain stray
+/// files or ZooKeeper data.
 fn check_nobodys(
     folders: &Folders,
     config: Option<&Settings>,
@@ -383,7 +370,7 @@ fn check_nobodys(
     match zookeeper::preview(folders, config) {
         Ok(None) => {}
         Ok(Some(left)) => takes_over(&left, report, inspect),
-        // Nothing is wrong with this server's own files, of which there are none.
+        // No problem is added to the report, because this server has no files of its own yet.
         Err(error) => {
             report.start = Start::Refuses {
                 why: error.to_string(),
@@ -481,7 +468,7 @@ fn check_log(
     }
 }
 
-/// Reports what the scan found, except for what recovery can explain.
+/// Reports the damage that the scan found, except for damage that recovery handles.
 fn note_scan(outlook: &Outlook, scanned: &[Scanned], report: &mut Report) {
     for error in scanned.iter().flat_map(|segment| &segment.damage) {
         let found = problem(error);
@@ -548,7 +535,7 @@ fn check_steps(
             ));
             continue;
         }
-        // Loaded again, as applying entries changes it.
+        // Load a second copy, because applying entries modifies the state.
         let (Ok(mut state), Some(zxids)) =
             (snapshot_io::read_state(older), ZxidBase::of_snapshot(older))
         else {
@@ -571,7 +558,7 @@ fn check_steps(
     }
 }
 
-/// Reports entries that a start drops because the newest snapshot contradicts them.
+/// Reports entries that startup would drop because they conflict with the newest snapshot.
 fn check_overruled(
     log: &LogState,
     entries: &[LogEntry],
@@ -593,7 +580,7 @@ fn check_overruled(
     }
 }
 
-/// Computes the state that a start ends with.
+/// Computes the state that the server would have after startup.
 fn check_end(
     folders: &Folders,
     entries: &[LogEntry],
@@ -668,7 +655,8 @@ fn note_temporaries(folders: &Folders, notes: &mut Vec<String>) {
     }
 }
 
-/// The problem without the error's advice for starting a server.
+/// Converts a storage error to a problem, omitting the startup advice for damaged and missing
+/// files.
 fn problem(error: &StorageError) -> Problem {
     let (path, offset, what) = match error {
         StorageError::Damaged { path, offset, what } => (path, Some(*offset), what.clone()),

@@ -1,16 +1,16 @@
 //! Merges the logs of several servers into the order that their ensemble has agreed on.
 //!
-//! An entry is certain if
+//! An entry is *certain* (known to be committed) if
 //!
-//! - a server that has it knew it to be committed,
-//! - it comes before a certain entry in the same log, or
-//! - a majority has it, and all of them have last voted in the entry's own term, so that no later
-//!   leader can be without it (Raft's leader completeness). An entry of an older term may still be
-//!   overruled, even if a majority has it (Raft paper, figure 8).
+//! - a server that has it recorded it as committed,
+//! - it precedes a certain entry in the same log, or
+//! - a majority has it, and none of those servers has voted in a later term, so that every later
+//!   leader must have it (Raft's leader completeness). An entry from an older term may still be
+//!   overwritten, even if a majority has it (Raft paper, figure 8).
 //!
-//! All other entries may or may not be committed. If two servers have different entries where both
-//! are certain, or different ones of the same leader's term, they contradict each other. That must
-//! never happen, and is a [`Difference`].
+//! All other entries may or may not be committed. Two servers contradict each other if they have
+//! different certain entries at one index, or different entries with the same term and index. That
+//! must never happen, and is reported as a [`Difference`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,22 +23,23 @@ use crate::raft::snapshot_io;
 use crate::storage::StorageError;
 use crate::storage::log::{EntryId, LogEntry, LogState};
 
-/// Most differences to report for two servers, as the later ones usually follow from the first.
+/// Maximum number of differences reported per pair of servers. Later ones usually follow from the
+/// first.
 const DIFFERENCES_MAX: usize = 10;
 
 /// The data of one server.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// The server.
     pub server: u64,
     /// The log's directory.
     pub path: PathBuf,
-    /// The log's first and last entry and so on.
+    /// The log's bounds, vote and commit position.
     pub log: LogState,
-    /// The last entry that it knows to be committed, by a mark, a snapshot or a purge.
+    /// The last entry that the server knows to be committed, from a commit record, a snapshot or a
+    /// purge.
     pub committed: Option<EntryId>,
     entries: Vec<LogEntry>,
-    /// The sets of voters in its newest snapshot, if there is one.
+    /// The voter sets in the server's newest valid snapshot, if any.
     voters: Option<Vec<Vec<u64>>>,
     cluster: u64,
     zxids: Option<ZxidBase>,
@@ -47,9 +48,8 @@ pub struct Source {
 /// An entry of the merged log.
 #[derive(Clone, Debug)]
 pub struct MergedEntry {
-    /// The entry.
     pub entry: LogEntry,
-    /// Whether it is certainly committed.
+    /// Whether the entry is known to be committed.
     pub is_certain: bool,
 }
 
@@ -62,11 +62,11 @@ pub struct Merged {
     pub certain_upto: Option<u64>,
     /// Committed entries that no log has any more: `(first, last)`.
     pub missing: Vec<(u64, u64)>,
-    /// Entries that will be overruled: `(server, first, last)`.
+    /// Entries that the leader will overwrite: `(server, first, last)`.
     pub overruled: Vec<(u64, u64, u64)>,
     /// Contradictions, which must never happen.
     pub differences: Vec<Difference>,
-    /// How indexes become zxids, if known.
+    /// The mapping from log indexes to zxids, if known.
     pub zxids: Option<ZxidBase>,
 }
 
@@ -75,32 +75,26 @@ pub struct Merged {
 pub enum Difference {
     /// Different contents for the same term and index.
     Contents {
-        /// The entry's term and index.
         id: EntryId,
-        /// The servers.
         servers: (u64, u64),
     },
     /// Different entries at an index, both known to be committed.
     Committed {
-        /// The index.
         index: u64,
-        /// The servers.
         servers: (u64, u64),
         /// The terms of their entries.
         terms: (u64, u64),
     },
-    /// The same entry, and different ones before it.
+    /// Both logs contain the same entry, but differ before it.
     Before {
         /// The last entry that both have.
         agreed: EntryId,
         /// The index where they differ.
         index: u64,
-        /// The servers.
         servers: (u64, u64),
     },
     /// Different zxids for the same index.
     Zxids {
-        /// The servers.
         servers: (u64, u64),
     },
 }
@@ -150,32 +144,28 @@ pub enum MergeError {
     /// One of the logs cannot be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A directory without an identity.
+    /// A directory has no identity.
     #[error(
         "{path} contains no server data: specify the data directories of servers that have run"
     )]
     Nobodys {
-        /// The directory.
         path: PathBuf,
     },
-    /// The same server twice.
+    /// The same server was specified twice.
     #[error("{path} is a second directory of server {server}: specify each server once")]
     Twice {
-        /// The directory.
         path: PathBuf,
-        /// The server.
         server: u64,
     },
-    /// Different ensembles.
+    /// The directories belong to different ensembles.
     #[error(
         "{path} belongs to ensemble {found:016x}, not to {expected:016x}: specify servers of a single ensemble"
     )]
     Foreign {
-        /// The directory.
         path: PathBuf,
-        /// Its ensemble.
+        /// The ensemble of `path`.
         found: u64,
-        /// The ensemble of the first one.
+        /// The ensemble of the first source.
         expected: u64,
     },
 }
@@ -223,7 +213,7 @@ impl Source {
         self.entries.get(at)
     }
 
-    /// The id at an index, if known here.
+    /// Returns the ID of the entry at `index`, from the log or from the purge or commit position.
     fn id(&self, index: u64) -> Option<EntryId> {
         let noted = [self.log.purged, self.committed];
         let noted = noted.into_iter().flatten().find(|id| id.index == index);
@@ -245,7 +235,7 @@ impl Source {
 ///
 /// # Errors
 ///
-/// [`MergeError`]: they do not belong together.
+/// [`MergeError`]: the sources belong to different ensembles, or a server appears twice.
 pub fn merge(sources: &[Source]) -> Result<Merged, MergeError> {
     let mut seen = BTreeSet::new();
     for source in sources {
@@ -307,7 +297,7 @@ fn compare(first: &Source, second: &Source, differences: &mut Vec<Difference>) {
     let committed = first.committed.zip(second.committed);
     let both_committed = committed.map(|(a, b)| a.index.min(b.index));
     let mut agreed_at = None;
-    // From the end: below an entry that both have, everything must be equal.
+    // Walk backwards: before an entry that both logs contain, they must be identical.
     let ids: Vec<EntryId> = first.known().collect();
     for id in ids.into_iter().rev() {
         let Some(other) = second.id(id.index) else {
@@ -334,12 +324,12 @@ fn compare(first: &Source, second: &Source, differences: &mut Vec<Difference>) {
             });
         }
     }
-    // The first difference says the most.
+    // Report the earliest differences, which are the most informative.
     found.reverse();
     differences.extend(found.into_iter().take(DIFFERENCES_MAX));
 }
 
-/// Compares entries. Each server may encode a membership in its own way.
+/// Compares entries by value, because servers may encode the same membership differently.
 fn is_same(a: &LogEntry, b: &LogEntry) -> bool {
     (a.kind, &a.payload) == (b.kind, &b.payload)
         || match (to_entry(a.clone()), to_entry(b.clone())) {
@@ -348,7 +338,7 @@ fn is_same(a: &LogEntry, b: &LogEntry) -> bool {
         }
 }
 
-/// The terms of all certain entries, as far as known.
+/// Returns the term of each certain entry whose ID is known, by index.
 fn certain(sources: &[Source]) -> BTreeMap<u64, u64> {
     let mut certain = BTreeMap::new();
     let mut add = |source: &Source, upto: u64| {
@@ -383,8 +373,8 @@ fn certain(sources: &[Source]) -> BTreeMap<u64, u64> {
     certain
 }
 
-/// The last entry of the longest log that a majority has, if it is of the term in which they last
-/// voted.
+/// Returns the index of the last entry in `best` that is stored by a majority of servers that have
+/// not voted in a later term.
 fn on_a_majority(best: &Source, sources: &[Source]) -> Option<u64> {
     let sets = voter_sets(best, sources);
     let is_held = |id: EntryId| {

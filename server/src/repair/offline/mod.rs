@@ -1,8 +1,9 @@
-//! Reads a server's files while no server runs on them: their contents, whether they are sound, and
-//! how a start would use them.
+//! Offline inspection of a server's files: their contents, their integrity, and how startup would
+//! use them.
 //!
-//! Nothing here writes. What a start would do is found out with the code of a start.
-//! [`Folders::lock`] keeps servers out while it reads, and fails if one runs.
+//! This module never writes. It predicts startup behaviour with the real startup code.
+//! [`Folders::lock`] prevents a server from starting during the inspection, and fails if one is
+//! running.
 
 pub(crate) mod access;
 pub mod check;
@@ -44,8 +45,8 @@ pub struct Folders {
 }
 
 impl Folders {
-    /// Locks the directories of the snapshots and of the log, which may be the same, as long as the
-    /// result lives. Others can read them at the same time, but no server can start.
+    /// Opens the snapshot and log directories, which may be the same, and holds a shared lock on
+    /// them until the result is dropped. Other readers are allowed, but no server can start.
     ///
     /// # Errors
     ///
@@ -63,12 +64,12 @@ impl Folders {
         })
     }
 
-    /// The same without locks: a server may be running, so files may change or vanish at any time.
-    /// What is found has to be taken for that, as [`Source`](crate::backup::Source) does.
+    /// Opens the directories without locking them. A server may be running, so callers must expect
+    /// files to change or disappear at any time, as [`Source`](crate::backup::Source) does.
     ///
     /// # Errors
     ///
-    /// As [`Folders::lock`], but for the lock.
+    /// As for [`Folders::lock`], except for lock errors.
     pub fn beside_a_server(data: &Path, log: &Path) -> Result<Self, StorageError> {
         for folder in [data, log] {
             check_folder(folder)?;
@@ -76,7 +77,7 @@ impl Folders {
         Self::open(Arc::new(ReadOnly::Real), data, log)
     }
 
-    /// The same on any disk and without locks, for tests and proofs.
+    /// Opens the directories on `disk` without locking them, for tests and verification.
     ///
     /// # Errors
     ///
@@ -85,7 +86,7 @@ impl Folders {
         Self::open(Arc::new(ReadOnly::Of(disk)), data, log)
     }
 
-    /// One directory of parts of files.
+    /// Opens a virtual directory whose files are byte ranges of other files.
     pub(crate) fn of_parts(
         folder: &Path,
         parts: BTreeMap<String, Part>,
@@ -94,7 +95,7 @@ impl Folders {
         Self::open(Arc::new(disk), folder, folder)
     }
 
-    /// The directories of a server that has locked them.
+    /// Opens a read-only view of directories that a server has already locked.
     pub(crate) fn of(taken: &DataDir) -> Result<Self, StorageError> {
         let (disk, data, log) = taken.places();
         Self::on(Arc::clone(disk), data, log)
@@ -119,12 +120,12 @@ impl Folders {
         self.dir.places().2
     }
 
-    /// The server that they belong to; `None` if no server was ever started on them.
+    /// Returns the server that owns the directories, or `None` if no server has initialised them.
     pub fn identity(&self) -> Option<Identity> {
         self.identity
     }
 
-    /// The older ensembles that these data come from.
+    /// Returns the predecessor ensembles of this data.
     pub(crate) fn continued(&self) -> Continued {
         self.dir.continued()
     }
@@ -133,17 +134,17 @@ impl Folders {
         self.dir.origin()
     }
 
-    /// The disk, to read from.
+    /// Returns the read-only disk.
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
         self.dir.places().0
     }
 
-    /// Whether the server has yet to receive what its ensemble has decided.
+    /// Returns true if the server has yet to catch up with the ensemble that it is joining.
     pub(crate) fn is_joining(&self) -> Result<bool, StorageError> {
         self.dir.joining().is_so()
     }
 
-    /// The snapshots.
+    /// Opens the snapshot store.
     ///
     /// # Errors
     ///
@@ -152,7 +153,7 @@ impl Folders {
         self.snapshots_of(self.identity.map_or(0, |identity| identity.cluster))
     }
 
-    /// The snapshots in a directory that belongs to no server, for reading only.
+    /// Opens a read-only snapshot store in a directory that belongs to no server.
     pub(crate) fn snapshots_in(folder: &Path, cluster: u64) -> Result<SnapshotStore, StorageError> {
         SnapshotStore::open(Arc::new(ReadOnly::Real), folder, cluster)
     }
@@ -161,11 +162,11 @@ impl Folders {
         SnapshotStore::open(Arc::clone(self.disk()), self.data(), cluster)
     }
 
-    /// The log as a start would find it. `None`: there is none.
+    /// Returns the log as startup would find it, or `None` if there is no log.
     ///
     /// # Errors
     ///
-    /// Those of a start.
+    /// Fails if log recovery at startup would fail.
     pub fn outlook(&self) -> Result<Option<Outlook>, StorageError> {
         match self.identity {
             Some(identity) => inspect::outlook(&**self.disk(), self.log(), identity),
@@ -173,11 +174,11 @@ impl Folders {
         }
     }
 
-    /// The same, for a log that has to exist.
+    /// Returns the log as startup would find it, treating a missing log as an error.
     ///
     /// # Errors
     ///
-    /// Those of a start.
+    /// Fails if log recovery at startup would fail.
     pub fn whole_log(&self) -> Result<Outlook, StorageError> {
         self.outlook()?.ok_or_else(|| self.no_log())
     }
@@ -186,7 +187,7 @@ impl Folders {
     ///
     /// # Errors
     ///
-    /// Those of a start.
+    /// Fails if the log is missing, or if log recovery at startup would fail.
     pub fn stored_log(&self) -> Result<StoredLog, StorageError> {
         let identity = self.identity.ok_or_else(|| self.no_log())?;
         Ok(inspect::written(&**self.disk(), self.log(), identity)?.log)
@@ -199,7 +200,7 @@ impl Folders {
         }
     }
 
-    /// Reads everything that is left of the log, damaged or not.
+    /// Scans all segments of the log, continuing past damage.
     ///
     /// # Errors
     ///
@@ -221,8 +222,9 @@ impl Folders {
         snapshots::first_with_contents(&**self.disk(), self.data())
     }
 
-    /// These directories with the identity in their files, if their own is lost. `None` if they are
-    /// empty. A snapshot does not name its server, so the first voter is taken.
+    /// Reopens directories whose identity file is lost, with an identity inferred from their other
+    /// files. Returns `None` if they are empty. A snapshot does not record its server, so without a
+    /// log the first voter is assumed.
     pub(crate) fn presumed(&self) -> Result<Option<Self>, StorageError> {
         let nobody = Identity {
             cluster: 0,
@@ -273,8 +275,8 @@ impl Folders {
         }))
     }
 
-    /// How indexes become zxids. `None` if that is unknown, because the log has lost its beginning
-    /// and no snapshot can be read.
+    /// Returns the mapping from log indexes to zxids, or `None` if the start of the log was purged
+    /// and no snapshot is readable.
     ///
     /// # Errors
     ///
@@ -299,7 +301,8 @@ fn check_folder(folder: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Keeps servers out of a directory. `None` if no server ever used it.
+/// Takes a shared lock that prevents a server from starting in `folder`. Returns `None` if no
+/// server has ever used it.
 fn lock_shared(folder: &Path) -> Result<Option<fs::File>, StorageError> {
     let path = folder.join(crate::storage::data_dir::LOCK);
     let failed = |error| StorageError::io("lock", &path, error);

@@ -1,11 +1,12 @@
-//! Room for long requests on their way in.
+//! The memory budget for large requests that are being received.
 //!
-//! What has reached the log's queue is bounded there. Before that a request is read in full, and a thousand
-//! connections that each bring a megabyte take a gigabyte. So a long one gets room for all of it before the
-//! rest is read, in the order in which they came, and keeps it until it is on its way to the log.
+//! The proposal queue has its own bound, but a request is read in full before it gets there: a
+//! thousand connections that each send a megabyte would use a gigabyte. A large request therefore
+//! reserves its full size, in arrival order, before the rest of it is read. It holds the
+//! reservation until it is proposed.
 //!
-//! Who keeps others waiting by sending slowly, or by not reading the answers that come first, loses the
-//! connection. Who is kept waiting by the log does not.
+//! A client is disconnected if it blocks other clients by sending slowly or by not reading earlier
+//! responses. Time spent waiting for the log does not count against it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,16 +17,18 @@ use tokio::time::Instant;
 
 use super::Asked;
 
-/// Shorter requests are no longer than a connection's buffer, and have a budget of their own.
+/// The size above which a request needs a reservation. Smaller requests fit into a connection's
+/// buffer and have a separate budget.
 pub const LONG_REQUEST_BYTES: usize = 64 * 1024;
 
-/// So long a client may keep room that others wait for: a megabyte in this time is a slow line.
+/// How long a client may hold a reservation while others wait. Even a slow link transfers a
+/// megabyte in this time.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Room is given out in pieces, which a semaphore can count.
+/// The number of bytes per semaphore permit.
 const PIECE_BYTES: usize = 1024;
 
-/// What all connections share.
+/// The receive budget that all connections share.
 #[derive(Debug)]
 pub struct ReceiveBudget {
     pieces: Arc<Semaphore>,
@@ -33,21 +36,22 @@ pub struct ReceiveBudget {
     timeout: Duration,
 }
 
-/// What one connection has of it.
+/// One connection's share of the receive budget.
 #[derive(Default)]
 pub struct Reservation {
     room: Option<Room>,
-    /// Keeps its place among those that wait.
+    /// The pending acquisition, which holds this connection's place in the queue.
     asked: Option<Asked>,
-    /// The request that it has room for has been taken off the input.
+    /// True once the request has been removed from the input buffer.
     is_taken: bool,
-    /// That of the budget.
+    /// A copy of the budget's timeout.
     timeout: Duration,
 }
 
 struct Room {
     _pieces: OwnedSemaphorePermit,
-    /// Since when it has been up to the client to be done with it; `None` while it is not.
+    /// When the server began to wait for the client; `None` while the client is not the cause of
+    /// the delay.
     slow_since: Option<Instant>,
 }
 
@@ -80,7 +84,7 @@ impl fmt::Debug for Reservation {
 }
 
 impl Reservation {
-    /// Gets in line for room for a request of so many bytes, unless it has some or waits already.
+    /// Queues a reservation of `bytes`, unless one is already held or queued.
     pub fn ask(&mut self, budget: &ReceiveBudget, bytes: usize) {
         if self.room.is_none() && self.asked.is_none() {
             let pieces = bytes.div_ceil(PIECE_BYTES).min(budget.pieces_max);
@@ -91,12 +95,14 @@ impl Reservation {
         }
     }
 
-    /// A long request has been taken off the input: once it is on its way, its room is free.
+    /// Records that a large request was removed from the input buffer. Its reservation is released
+    /// once the request is passed on.
     pub fn on_taken(&mut self) {
         self.is_taken = true;
     }
 
-    /// What was taken off the input is on its way.
+    /// Releases the reservation if its request was removed from the input buffer and has now been
+    /// passed on.
     pub fn on_sent_on(&mut self) {
         if self.is_taken {
             *self = Self::default();
@@ -107,13 +113,12 @@ impl Reservation {
         self.room.is_some()
     }
 
-    /// Whether no more may be read for now.
+    /// Returns true while the reservation is queued, so that reading must pause.
     pub fn waits(&self) -> bool {
         self.asked.is_some()
     }
 
-    /// Resolves when there is room, which is then this connection's. Cancel safe: the place in the line
-    /// is kept.
+    /// Waits until the queued reservation is granted. Cancel safe: the place in the queue is kept.
     pub async fn room(&mut self) {
         let Some(asked) = &mut self.asked else {
             return;
@@ -126,8 +131,8 @@ impl Reservation {
         });
     }
 
-    /// When the client will have kept its room for too long. That counts while it is up to the client to
-    /// be done with it, and from the start each time.
+    /// Returns the deadline by which the client must let the reservation be released. The timeout
+    /// runs only while the server is waiting for the client, and restarts with each such wait.
     pub fn overdue(&mut self, is_up_to_the_client: bool) -> Option<Instant> {
         let room = self.room.as_mut()?;
         if !is_up_to_the_client {
@@ -138,7 +143,8 @@ impl Reservation {
         Some(*since + self.timeout)
     }
 
-    /// Whether others wait for what it has kept for too long. If not, it may keep it for as long again.
+    /// Returns true if the budget is exhausted, so that this overdue reservation may block other
+    /// clients. Restarts the timeout.
     pub fn is_in_the_way(&mut self, budget: &ReceiveBudget) -> bool {
         if let Some(room) = &mut self.room {
             room.slow_since = None;
@@ -155,7 +161,7 @@ mod tests {
 
     const LONG: usize = 100 * PIECE_BYTES;
 
-    /// Has room for a request as long as all of `budget`.
+    /// Returns a granted reservation of `LONG` bytes.
     fn with_room(budget: &ReceiveBudget) -> Reservation {
         let mut reservation = Reservation::default();
         reservation.ask(budget, LONG);
@@ -165,13 +171,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_that_waits_for_the_log_is_never_taken_for_a_slow_one() {
+    async fn waiting_for_the_log_does_not_count_toward_the_timeout() {
         let budget = ReceiveBudget::new(LONG);
         let mut first = with_room(&budget);
         let mut second = Reservation::default();
         second.ask(&budget, LONG);
         assert!(second.room().now_or_never().is_none());
-        // It is there in full, and the log takes its time.
+        // The request is fully received, and the log is slow.
         for _ in 0..10 {
             assert_eq!(first.overdue(false), None);
             tokio::time::advance(PATIENCE).await;
@@ -187,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_client_is_in_the_way_only_if_others_wait() {
+    async fn an_overdue_reservation_is_tolerated_unless_other_clients_wait() {
         let budget = ReceiveBudget::new(2 * LONG);
         let mut slow = with_room(&budget);
         assert_eq!(slow.overdue(true), Some(Instant::now() + PATIENCE));
@@ -203,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_lasts_for_one_request_and_goes_to_who_has_waited_longest() {
+    async fn reservations_cover_one_request_and_are_granted_in_fifo_order() {
         let budget = ReceiveBudget::new(LONG);
         let mut first = with_room(&budget);
         let (mut second, mut third) = (Reservation::default(), Reservation::default());

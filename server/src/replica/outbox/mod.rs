@@ -1,15 +1,19 @@
-//! What one connection is to be sent: replies and events that are ready, and the replies that are pending.
+//! A connection's outgoing queue: encoded replies and events, and replies that are still pending.
 //!
-//! Everything a client sees goes through here. Replies leave in the order of the requests: one that
-//! cannot be given yet (a write before its commit) holds back those behind it, reads included, and
-//! whoever gives it gives those as well, in the same critical section. Events wait for no reply, so they
-//! come before any that shows their change.
+//! All output to a client passes through its outbox. Replies are sent in request order. A reply
+//! that is not ready, such as that to an uncommitted write, blocks later replies, including reads.
+//! The code that completes it also completes those, in the same critical section. Events never wait
+//! for a reply, so they precede any reply that shows their change.
 //!
-//! It is bounded: a client that does not read is disconnected at `bytes_max`. Reading requests and
-//! giving replies that can wait pause well before that ([`Inner::is_congested`]), so that a client
-//! which merely asks for more than it reads is slowed and not cut off. The rest is for what cannot
-//! wait: events, the replies to writes, and to reads that have a write under way behind them. These also count
-//! as overflow, which is limited for all connections together. The last kind is limited before the write is proposed (`forecast`).
+//! The outbox is bounded: a client that does not read is disconnected at `bytes_max`. Backpressure
+//! starts much earlier ([`Inner::is_congested`]). The server then stops reading requests and
+//! postpones the replies that can wait, so a client that merely sends faster than it reads is
+//! slowed down instead of disconnected.
+//!
+//! The remaining capacity is for output that cannot wait: events, replies to writes, and replies to
+//! reads that precede an in-flight write. This output also counts as overflow, which is limited
+//! across all connections. Replies to such reads are limited before the write is proposed
+//! (`forecast`).
 
 mod forecast;
 mod pending;
@@ -38,22 +42,22 @@ pub use self::pending::{LocalReply, PendingReplies, PendingReply};
 pub use self::request::LocalRequest;
 pub use crate::metrics::{Disconnect, OutOfService};
 
-/// No budget counts an idle connection's empty buffers, so larger ones are freed.
+/// Maximum capacity of an empty buffer that is kept for reuse. No budget counts an idle
+/// connection's buffers, so larger ones are freed.
 pub(crate) const BUFFER_KEPT_BYTES: usize = 4 * 1024;
-/// The same for the capacity of its queues of responses.
+/// Maximum capacity of an empty response queue that is kept for reuse.
 pub(crate) const QUEUE_KEPT: usize = 16;
 
-/// Reading pauses while this share of the bound is waiting to be sent.
+/// Reading pauses while more than 1/N of `bytes_max` is waiting to be sent.
 const CONGESTED_SHARE: usize = 4;
-/// The share of the bound for the estimated responses to reads between writes in flight.
+/// The estimated responses to reads between in-flight writes may use 1/N of `bytes_max`.
 const FORECAST_SHARE: usize = 8;
 
-/// An answer up to here is given however little room there is: it costs no more than the connection
-/// itself.
+/// A reply up to this size is queued even if the send budget is exhausted, since it costs no more
+/// than the connection itself.
 pub(super) const SMALL_REPLY_BYTES: usize = 16 * 1024;
 
-/// What an answer with data is longer than those: the length of the frame, its header, the length of the
-/// data and the stat.
+/// The overhead of a reply that carries data: frame length, reply header, data length and stat.
 const BESIDE_DATA_BYTES: usize = 4 + 16 + 4 + 68;
 
 /// The bytes in a connection's buffers that were queued without regard to the [`SendBudget`].
@@ -71,10 +75,10 @@ impl Unbudgeted {
     }
 }
 
-/// One connection's side of the server that others may touch.
+/// The part of a connection that is shared with other tasks.
 #[derive(Debug)]
 pub struct Outbox {
-    /// Unique for ever: see [`quorate_state::Connection`].
+    /// Never reused: see [`quorate_state::Connection`].
     number: u64,
     peer: SocketAddr,
     established_ms: i64,
@@ -83,44 +87,48 @@ pub struct Outbox {
     ready: Notify,
 }
 
-/// The part under the lock. Held for a few microseconds and never across a wait.
+/// The mutable state of an outbox. Its lock is held for a few microseconds, and never across an
+/// await.
 #[derive(Debug)]
 pub struct Inner {
     frames: BytesMut,
     pub pending: PendingReplies,
-    /// What there is of the first of them, if that is a long list.
+    /// The partially built first pending reply, if that reply is a long listing.
     pub(super) listing: Option<Box<Listing>>,
-    /// Whether its first read was below `/keeper`, as that of ClickHouse is; `None` before it.
+    /// Whether the connection's first read was under `/keeper`, as ClickHouse's is; `None` before
+    /// the first read.
     pub(super) has_asked_for_flags: Option<bool>,
-    /// Where its reads are counted.
+    /// The account to which this connection's reads are charged.
     pub(crate) account: Option<Arc<Account>>,
-    /// Those of the pending writes that count for their namespace only if they succeed.
+    /// Pending writes that count toward their namespace only if they succeed.
     pub(crate) uncounted_writes: VecDeque<(Xid, UncountedWrite)>,
     identities: Arc<[Id]>,
     session: Option<OpenSession>,
-    /// The session is this server's own, for reading without a majority.
+    /// True if the session is local to this server, for reading without a majority.
     is_read_only: bool,
     /// The peer has not requested a session, so it may be a probe that sends a four-letter word.
     pub(crate) may_be_probe: bool,
-    /// Someone has been told that there is something to send.
+    /// True if the connection's task has been notified of new output.
     signalled: bool,
     end: Option<End>,
     stats: ConnectionStats,
     bytes_max: usize,
-    /// What of all connections' unsent bytes is this one's: queued here, or taken and not yet sent.
+    /// This connection's share of the unsent bytes: those queued here, and those taken but not yet
+    /// sent.
     unsent: usize,
     unbudgeted: Unbudgeted,
     send_budget: Arc<SendBudget>,
-    /// When the oldest write came in whose answer is queued here, and of those that were taken last.
+    /// The arrival time of the oldest write whose reply is queued. `taken_since_us` is the
+    /// equivalent for the replies that were taken last.
     queued_since_us: Option<u64>,
     taken_since_us: Option<u64>,
 }
 
-/// One deferred reply, for whoever finds out what it waits for: the replica gives it then.
+/// Identifies a deferred reply, so that the task that resolves it can make the replica send it.
 #[derive(Debug)]
 pub struct ReplyHandle {
     pub outbox: Arc<Outbox>,
-    /// Which of the outbox's deferred replies.
+    /// Identifies the reply among the outbox's deferred replies.
     pub ticket: u64,
 }
 
@@ -134,14 +142,14 @@ pub struct OpenSession {
 /// How a connection ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Once all that was read from the client is answered; nothing more is read.
+    /// Stop reading, and close once all received requests are answered.
     AfterAnswers(Disconnect),
-    /// Once everything queued so far has been sent.
+    /// Close once everything queued so far has been sent.
     AfterFlush(Disconnect),
     AtOnce(Disconnect),
 }
 
-/// What the `cons` command tells of a connection.
+/// Per-connection statistics, as reported by the `cons` command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionStats {
     pub received: u64,
@@ -217,7 +225,7 @@ impl Outbox {
         &self.send_budget
     }
 
-    /// Has a reply wait for what is found out elsewhere.
+    /// Queues a reply that stays pending until another task confirms it.
     pub fn defer(self: &Arc<Self>, reply: LocalReply) -> ReplyHandle {
         let mut inner = self.lock();
         inner.count_received(reply.op, reply.xid);
@@ -232,7 +240,7 @@ impl Outbox {
         self.ready.notified().await;
     }
 
-    /// Tells the connection's task that there is something for it, if it does not know yet.
+    /// Wakes the connection's task, unless it has already been notified.
     pub fn signal(&self, inner: &mut Inner) {
         if !inner.signalled {
             inner.signalled = true;
@@ -247,8 +255,8 @@ impl Outbox {
         self.signal(&mut inner);
     }
 
-    /// Moves what is to be sent into `out`, which must be empty, and returns whether and how the
-    /// connection is to end.
+    /// Moves the queued output into `out`, which must be empty. Returns how to close the
+    /// connection, if it is ending.
     pub fn take(&self, out: &mut BytesMut) -> Option<End> {
         debug_assert!(out.is_empty(), "frames already taken go out first");
         // `capacity` would leave out the part that was sent.
@@ -264,7 +272,7 @@ impl Outbox {
         inner.end
     }
 
-    /// Why the connection is to end without sending what is left, if it is.
+    /// Returns the reason if the connection must close without flushing its output.
     pub fn cut_for(&self) -> Option<Disconnect> {
         match self.lock().end {
             Some(End::AtOnce(reason)) => Some(reason),
@@ -306,14 +314,15 @@ impl Inner {
         self.stats = ConnectionStats::default();
     }
 
-    /// Whether so much waits to be sent that replies which can wait should, and that no more requests
-    /// should be read for now.
+    /// Returns true if the backlog is large enough to stop reading requests and to postpone replies
+    /// that can wait.
     pub fn is_congested(&self) -> bool {
         self.frames.len() > self.bytes_max / CONGESTED_SHARE
     }
 
-    /// Returns true if replies that can wait must, until the queued ones have been taken. While the send budget is used up, that
-    /// includes small replies: a pipeline of them would otherwise become overflow, and disconnect a client that does read.
+    /// Returns true if replies that can wait must be postponed until the queued output has been
+    /// taken. While the send budget is exhausted, that includes small replies: a pipeline of them
+    /// would otherwise become overflow, and disconnect a client that does read.
     pub(super) fn holds_back_replies(&self) -> bool {
         self.is_congested() || self.frames.len() > SMALL_REPLY_BYTES && self.is_short()
     }
@@ -332,14 +341,14 @@ impl Inner {
             .plan_write(request_bytes, bytes_max, current_bytes);
     }
 
-    /// Whether the first pending reply can be given now.
+    /// Returns true if the first pending reply can be queued now.
     pub fn has_ready_reply(&self) -> bool {
         let must_wait = self.pending.was_put_back() && self.send_budget.is_short();
         self.pending.ready().is_some() && !self.holds_back_replies() && !must_wait
     }
 
-    /// Whether a reply of so many bytes has to wait for room: not if a write is under way behind it,
-    /// which it must not show.
+    /// Returns true if a reply of size `bytes` must wait for send budget. A reply never waits if a
+    /// later write is in flight, because it must not reflect that write.
     pub fn has_no_room_for(&self, bytes: impl FnOnce() -> usize) -> bool {
         self.is_short() && !self.pending.has_writes() && bytes() > SMALL_REPLY_BYTES
     }
@@ -375,26 +384,27 @@ impl Inner {
         self.set_unbudgeted(Unbudgeted::default());
     }
 
-    /// So much of what was taken has been sent.
+    /// Records that `bytes` of the taken output have been sent.
     pub fn on_sent(&mut self, bytes: usize) {
-        // The answer to a four-letter word was never queued here.
+        // The response to a four-letter word is sent without being queued here.
         let bytes = bytes.min(self.unsent);
         self.unsent -= bytes;
         self.send_budget.remove(bytes);
     }
 
-    /// The answer to a write that came in then is queued.
+    /// Records that the reply to a write that arrived at `since_us` is queued.
     pub fn note_unsent_write(&mut self, since_us: u64) {
         self.queued_since_us.get_or_insert(since_us);
     }
 
-    /// When the oldest write came in whose answer has gone, once all that was taken has.
+    /// Returns the arrival time of the oldest write whose reply was in the taken output. Call this
+    /// once that output has been sent.
     pub fn take_sent_write(&mut self) -> Option<u64> {
         self.taken_since_us.take()
     }
 
-    /// Takes the first pending reply if it waits for nothing but room, unless it is heavy, or can wait for
-    /// room: not if a write is under way behind it.
+    /// Removes the first pending reply if it is ready. Leaves it queued if it is heavy, or if
+    /// backpressure applies and no later write is in flight.
     pub fn pop_ready_or_park(&mut self) -> Option<LocalReply> {
         let is_heavy = self.pending.ready()?.is_heavy;
         let can_wait = self.holds_back_replies() && !self.pending.has_writes();
@@ -430,7 +440,8 @@ impl Inner {
         self.stats.last_xid = xid.0;
     }
 
-    /// Ends the connection. The first reason stays: what comes later follows from it.
+    /// Marks the connection as ending. The first reason is kept, since later ones are its
+    /// consequences, unless `end` closes the connection sooner.
     pub fn end_with(&mut self, end: End) {
         let is_more_urgent = match (&self.end, end) {
             (None, _) => true,
@@ -446,7 +457,8 @@ impl Inner {
         }
     }
 
-    /// Has the client go elsewhere, with its session.
+    /// Closes the connection once its requests are answered, so that the client resumes its session
+    /// on another server.
     pub fn leave(&mut self, reason: Disconnect) {
         self.end_with(End::AfterAnswers(reason));
     }
@@ -459,7 +471,7 @@ impl Inner {
         self.push(|out| response.encode(out))
     }
 
-    /// Queues an answer and returns its length in bytes. A ping's xid is always -2.
+    /// Queues a reply and returns its length in bytes. A ping's xid is always -2.
     pub fn push_reply(
         &mut self,
         xid: Xid,
@@ -470,7 +482,8 @@ impl Inner {
             data: Some(data), ..
         }) = result
         {
-            // In one piece: what follows a megabyte of data would have the buffer grow to twice that.
+            // Reserve the whole reply, or the bytes after a megabyte of data would double the
+            // buffer.
             self.frames.reserve(data.len() + BESIDE_DATA_BYTES);
         }
         let err = result.err().map_or(0, ErrorCode::code);
@@ -479,7 +492,7 @@ impl Inner {
         })
     }
 
-    /// As [`Inner::push_reply`], with any body.
+    /// Like [`Inner::push_reply`], with an arbitrary body.
     pub(super) fn push_with_header(
         &mut self,
         header: ReplyHeader,
@@ -492,7 +505,8 @@ impl Inner {
         })
     }
 
-    /// Queues the refusal of a SASL token. Unlike others it has a body, a null token: Java's client reads one.
+    /// Queues the rejection of a SASL token. Unlike other error replies it has a body, a null
+    /// token, because the Java client reads one.
     pub fn push_sasl_refusal(&mut self, xid: Xid, error: ErrorCode) -> usize {
         let (zxid, err) = (Zxid::ZERO, error.code());
         self.push_with_header(ReplyHeader { xid, zxid, err }, |out| {
@@ -504,7 +518,8 @@ impl Inner {
         self.push(|out| encode_event(zxid, kind, path, out))
     }
 
-    /// As [`Inner::push_event`], with what [`encode_event`] has made for everybody.
+    /// Like [`Inner::push_event`], for an event that [`encode_event`] has encoded once for all
+    /// recipients.
     pub fn push_encoded_event(&mut self, event: &[u8]) -> usize {
         self.push(|out| {
             out.extend_from_slice(event);
@@ -533,7 +548,7 @@ impl Inner {
         }
         let before = self.frames.len();
         if write_frame(&mut self.frames, write).is_err() {
-            // Only an answer of more than 2 GiB does not encode.
+            // Encoding fails only for a reply larger than 2 GiB.
             self.end_with(End::AtOnce(Disconnect::ResponseTooLarge));
             return 0;
         }
@@ -545,7 +560,7 @@ impl Inner {
             queued: self.unbudgeted.queued + bytes,
             ..self.unbudgeted
         });
-        // The frame that crosses the bound is still allowed in: it may be the first and only one.
+        // The frame that crosses the limit is still accepted, since it may be the only one.
         if before > self.bytes_max {
             self.end_with(End::AtOnce(Disconnect::SlowReader));
         }
@@ -560,7 +575,7 @@ impl Drop for Inner {
     }
 }
 
-/// Writes an event, which is the same whoever gets it.
+/// Encodes a watch event. The encoding is the same for every recipient.
 pub fn encode_event(
     zxid: Zxid,
     kind: EventType,

@@ -1,4 +1,4 @@
-//! Replies that are yet to be given, in the order of the requests.
+//! A connection's pending replies, in request order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,34 +8,34 @@ use quorate_protocol::{Id, OpCode, Xid};
 use super::LocalRequest;
 use super::forecast::Forecast;
 
-/// A reply that is yet to be given.
+/// A reply that has not been encoded yet.
 #[derive(Debug)]
 pub enum PendingReply {
-    /// The handshake's, when its session command is applied. `read_only` is the request's byte,
-    /// which the reply mirrors.
+    /// The reply to the handshake, sent when its session command is applied. `read_only` echoes the
+    /// request's flag.
     Handshake { read_only: Option<bool> },
-    /// A write's, when it is applied.
+    /// The reply to a write, sent when the write is applied.
     Write { xid: Xid, op: OpCode, since_us: u64 },
-    /// One that this server gives by itself, once what it waits for is confirmed under this ticket: that
-    /// the leader leads, or that the members have changed.
+    /// A local reply that waits for `ticket` to be confirmed, by a read index or a completed
+    /// membership change.
     Deferred { ticket: u64, reply: LocalReply },
-    /// One that this server gives by itself, as soon as those before it are given.
+    /// A local reply that waits only for earlier replies.
     Local(LocalReply),
 }
 
-/// The reply to a request that this server answers by itself, without the log.
+/// The reply to a request that this server handles locally, without the log.
 #[derive(Debug)]
 pub struct LocalReply {
     pub xid: Xid,
-    /// `None` for an operation that is not known.
+    /// `None` for an unknown operation.
     pub op: Option<OpCode>,
     pub since_us: u64,
-    /// How long the request was: about what it takes to keep it.
+    /// The size of the request, which approximates the memory that it occupies.
     pub bytes: usize,
-    /// Whether it is given by the connection's own task only, and holds back the writes behind it, which
-    /// it must not show: see [`LocalRequest::is_heavy`].
+    /// If true, only the connection's own task produces this reply, and later writes are held back
+    /// so that the reply cannot reflect them. See [`LocalRequest::is_heavy`].
     pub is_heavy: bool,
-    /// What the connection had proved when the request came in.
+    /// The connection's authenticated identities when the request arrived.
     pub identities: Arc<[Id]>,
     pub request: LocalRequest,
 }
@@ -49,7 +49,7 @@ impl PendingReply {
         matches!(self, Self::Write { .. })
     }
 
-    /// How many bytes it keeps, and whether it is heavy, as a number.
+    /// Returns this reply's contribution to the queue's `bytes` and `heavy` counters.
     fn weight(&self) -> (usize, usize) {
         match self {
             Self::Handshake { .. } | Self::Write { .. } => (0, 0),
@@ -63,15 +63,16 @@ impl PendingReply {
 #[derive(Debug, Default)]
 pub struct PendingReplies {
     queue: VecDeque<PendingReply>,
-    /// How many of them are deferred.
+    /// The number of deferred replies.
     deferred: usize,
-    /// How many of them wait for the connection's own task: see [`LocalRequest::is_heavy`].
+    /// The number of replies that wait for the connection's own task: see
+    /// [`LocalRequest::is_heavy`].
     heavy: usize,
-    /// How many bytes the requests had that they keep.
+    /// The total size of the requests that the queued replies retain.
     bytes: usize,
-    /// The last one given out.
+    /// The last ticket issued.
     ticket: u64,
-    /// There was no room to send the first of them.
+    /// True if the first reply was postponed for lack of send budget.
     was_put_back: bool,
     forecast: Forecast,
 }
@@ -81,24 +82,25 @@ impl PendingReplies {
         self.queue.len()
     }
 
-    /// How many bytes the requests had that are to be answered.
+    /// Returns the total size of the requests that the queued replies retain.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Adds a reply that cannot be given yet.
+    /// Appends a reply that cannot be sent yet.
     pub fn push(&mut self, reply: PendingReply) {
         let (bytes, heavy) = reply.weight();
         self.bytes += bytes;
         self.heavy += heavy;
         if self.queue.capacity() == 0 {
-            // Most clients never have two requests under way. By itself it would make room for four.
+            // Most clients never have two requests in flight, and `VecDeque` would allocate four
+            // slots.
             self.queue.reserve_exact(1);
         }
         self.queue.push_back(reply);
     }
 
-    /// Returns true if the newest pending reply is one that this server gives without the log.
+    /// Returns true if the newest pending reply is a local one, which does not involve the log.
     pub(crate) fn ends_with_local(&self) -> bool {
         matches!(
             self.queue.back(),
@@ -137,7 +139,6 @@ impl PendingReplies {
         self.forecast.on_write(request_bytes, response_bytes);
     }
 
-    /// Takes the first reply.
     pub fn pop(&mut self) -> Option<PendingReply> {
         let reply = self.queue.pop_front()?;
         let (bytes, heavy) = reply.weight();
@@ -153,7 +154,7 @@ impl PendingReplies {
         Some(reply)
     }
 
-    /// The first reply, if it waits for nothing but room.
+    /// Returns the first reply if it is local and not deferred.
     pub(super) fn ready(&self) -> Option<&LocalReply> {
         match self.queue.front() {
             Some(PendingReply::Local(reply)) => Some(reply),
@@ -161,7 +162,7 @@ impl PendingReplies {
         }
     }
 
-    /// Takes the first reply, if it waits for nothing but room.
+    /// Removes and returns the first reply if it is local and not deferred.
     pub fn pop_ready(&mut self) -> Option<LocalReply> {
         self.ready()?;
         match self.pop() {
@@ -170,7 +171,7 @@ impl PendingReplies {
         }
     }
 
-    /// Puts back what was the first reply, until there is room for it.
+    /// Returns a popped reply to the front of the queue, to wait for send budget.
     pub fn put_back(&mut self, reply: LocalReply) {
         let reply = PendingReply::Local(reply);
         let (bytes, heavy) = reply.weight();
@@ -180,12 +181,13 @@ impl PendingReplies {
         self.was_put_back = true;
     }
 
-    /// Whether there was no room for the first reply, as other clients had not read theirs.
+    /// Returns true if the first reply was postponed because other clients' unread replies had
+    /// exhausted the send budget.
     pub fn was_put_back(&self) -> bool {
         self.was_put_back
     }
 
-    /// Adds a reply that waits for what is found out elsewhere, and returns the ticket for it.
+    /// Appends a reply that waits for confirmation, and returns its ticket.
     pub fn defer(&mut self, reply: LocalReply) -> u64 {
         self.ticket += 1;
         self.deferred += 1;
@@ -194,7 +196,7 @@ impl PendingReplies {
         ticket
     }
 
-    /// What the reply with this ticket says is now known.
+    /// Replaces the request of the deferred reply `ticket`, once its result is known.
     pub fn replace(&mut self, ticket: u64, request: LocalRequest) {
         let mut queue = self.queue.iter_mut();
         if let Some(PendingReply::Deferred { reply, .. }) =
@@ -204,7 +206,7 @@ impl PendingReplies {
         }
     }
 
-    /// The reply with this ticket waits for nothing but those before it.
+    /// Marks the deferred reply `ticket` as ready, so that it waits only for earlier replies.
     pub fn confirm(&mut self, ticket: u64) {
         let mut queue = self.queue.iter_mut();
         let Some(found) = queue.find(|reply| reply.is_deferred(ticket)) else {
@@ -218,7 +220,8 @@ impl PendingReplies {
         }
     }
 
-    /// Returns when the oldest request arrived that waits for the log or for the leader. A handshake counts from time 0.
+    /// Returns the arrival time of the oldest request that waits for the log or for the leader. A
+    /// handshake counts from time 0.
     pub(crate) fn waiting_since_us(&self) -> Option<u64> {
         self.queue.iter().find_map(|pending| match pending {
             PendingReply::Handshake { .. } => Some(0),
@@ -228,12 +231,12 @@ impl PendingReplies {
         })
     }
 
-    /// Whether a write waits for its reply.
+    /// Returns true if a reply to a write is pending.
     pub fn has_writes(&self) -> bool {
         self.queue.iter().any(PendingReply::is_write)
     }
 
-    /// Whether a write waits for its reply before the one with this ticket.
+    /// Returns true if a pending write precedes the deferred reply `ticket`.
     pub fn has_writes_before(&self, ticket: u64) -> bool {
         let before = self.queue.iter();
         before
@@ -241,7 +244,8 @@ impl PendingReplies {
             .any(PendingReply::is_write)
     }
 
-    /// Whether no write may be proposed for now: a reply before it would show it.
+    /// Returns true if new writes must wait, because an earlier pending reply could otherwise
+    /// reflect them.
     pub fn holds_writes(&self) -> bool {
         self.deferred > 0 || self.heavy > 0 || self.ready().is_some()
     }

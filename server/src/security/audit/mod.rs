@@ -1,10 +1,12 @@
-//! The audit log: who has changed what, who has failed to prove who it is, and what administrators did.
+//! The audit log, which records changes, failed authentication and administrative actions.
 //!
-//! One JSON object a line, with ZooKeeper's fields and operations. Each event is written by one server: that of the client,
-//! or the leader for what happens by the clock. Never data, never a secret.
+//! Each line is a JSON object with ZooKeeper's fields and operation names. One server records each
+//! event: the client's server, or the leader for time-triggered events. Records never contain data
+//! or secrets.
 //!
-//! Requests never wait for it: records go through a bounded queue to a thread of their own. What does not fit, or finds no
-//! room on the disk, is counted, and the next line says how many are missing.
+//! Requests never wait for the audit log: records pass through a bounded queue to a dedicated
+//! thread. Records dropped because the queue or the disk is full are counted, and a later line
+//! reports the count.
 //!
 //! Failed requests get only a share of the queue and of the files, so they cannot displace the record of a change.
 
@@ -31,20 +33,22 @@ use crate::config::{AuditConfig, Settings};
 use crate::system::clock::Clock;
 use files::{Batch, Files};
 
-/// What may wait to be written: a second of a busy server, and no more memory than this.
+/// Queue limits: enough records for one second on a busy server, with `QUEUE_BYTES` capping their
+/// memory.
 const QUEUE_RECORDS: usize = 32_768;
 const QUEUE_BYTES: usize = 16 << 20;
-/// A failure is queued only up to here. That is fewer than `QUEUE_RECORDS` of the smallest records.
+/// Failure records are dropped once the queue reaches this size, which holds fewer than
+/// `QUEUE_RECORDS` of the smallest records.
 const QUEUE_BYTES_FOR_FAILURES: usize = QUEUE_BYTES / 4;
-/// So much is written at once.
+/// The size at which a batch of records is written.
 const BATCH_BYTES: usize = 64 << 10;
-/// Disks stay full for long, and one line in so many milliseconds says it.
+/// Minimum interval between logged write errors, since a disk can stay full for a long time.
 const COMPLAINT_MS: i64 = 60_000;
 
-/// The default place in the data directory.
+/// The default path, relative to the data directory.
 pub(crate) const DEFAULT_FILE: [&str; 2] = ["audit", "audit.log"];
 
-/// Why a server that is to keep an audit log does not start.
+/// The audit log is enabled but cannot be opened, which prevents startup.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write the audit log {} ({source}): make its directory writable, or set quorate.auditLog", path.display())]
 pub struct AuditError {
@@ -52,7 +56,7 @@ pub struct AuditError {
     pub source: std::io::Error,
 }
 
-/// Where records go. Clones share it. By default there is no log.
+/// A handle to the audit log. Clones share one writer. The default value is disabled.
 #[derive(Clone, Default)]
 pub struct AuditLog(Option<Arc<Shared>>);
 
@@ -61,7 +65,7 @@ struct Shared {
     queued_bytes: Arc<AtomicUsize>,
     lost: Arc<Lost>,
     clock: Arc<dyn Clock>,
-    /// What was written before this server's start is not written again when its log is read.
+    /// Prevents duplicate records when the Raft log is replayed at startup.
     written: Written,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
@@ -87,7 +91,7 @@ enum Message {
     End,
 }
 
-/// What an earlier run has written.
+/// The extent of the records written before this process started.
 #[derive(Clone, Copy, Debug)]
 struct Written {
     /// The zxid of the last record that has one.
@@ -145,12 +149,13 @@ impl AuditLog {
         }))))
     }
 
-    /// Whether there is a log, so that it is worth making a record.
+    /// Returns true if auditing is enabled. Callers can otherwise skip building a record.
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Adds a record, if there is a log. Never waits. A record without a time gets that of now.
+    /// Queues a record if auditing is enabled. Never blocks. A record without a timestamp gets the
+    /// current time.
     pub fn add(&self, mut record: Record) {
         let Some(shared) = &self.0 else {
             return;
@@ -172,7 +177,8 @@ impl AuditLog {
         }
     }
 
-    /// Whether a command with this time was recorded by an earlier run of this server, which then applied it.
+    /// Returns true if an earlier run of this server already applied and recorded the command, or
+    /// if auditing is disabled.
     fn has_written(&self, zxid: Zxid, time_ms: i64) -> bool {
         let Some(Shared { written, .. }) = self.0.as_deref() else {
             return true;
@@ -181,7 +187,7 @@ impl AuditLog {
         was_written && time_ms < written.started_ms
     }
 
-    /// Writes what is queued, and ends the thread. Waits for the disk.
+    /// Writes the queued records and stops the writer thread. Blocks on disk I/O.
     pub fn close(&self) {
         let Some(shared) = &self.0 else {
             return;
@@ -208,7 +214,7 @@ impl Writer {
     fn run(mut self) {
         let mut batch = Batch::default();
         loop {
-            // All have gone without a word: a server that was dropped.
+            // All senders are gone: the server was dropped without a shutdown.
             let Ok(first) = self.records.recv() else {
                 return;
             };

@@ -1,7 +1,7 @@
-//! The server's side of SASL DIGEST-MD5 (RFC 2831), as ZooKeeper's clients speak it.
+//! The server side of SASL DIGEST-MD5 (RFC 2831), as used by ZooKeeper clients.
 //!
-//! The server sends a challenge, the client proves with a hash of it that it has the password, and the server
-//! proves the same. Nothing is encrypted afterwards: that is for TLS.
+//! The server sends a challenge, the client responds with a hash that proves it knows the password,
+//! and the server returns its own proof. Later traffic is not encrypted; use TLS for that.
 
 use quorate_protocol::sasl::SERVICE;
 use quorate_protocol::sasl::digest_md5::{Directives, Exchange, REALM, Side, hashed_form, secret};
@@ -9,21 +9,22 @@ use subtle::ConstantTimeEq as _;
 
 use super::sasl::{SaslError, Users};
 
-/// A challenge that was sent.
+/// An exchange whose challenge has been sent.
 #[derive(Debug)]
 pub(crate) struct DigestMd5 {
     nonce: String,
 }
 
 impl DigestMd5 {
-    /// Whether a first token asks for this mechanism: none, or the answer to a challenge of an earlier connection,
-    /// by which Cyrus' client tries to save a round.
+    /// Returns true if a client's first token selects this mechanism. The token is either empty or
+    /// a response to an earlier connection's challenge, which the Cyrus client sends to save a
+    /// round trip.
     pub(super) fn is_meant(token: &[u8]) -> bool {
         token.is_empty()
             || Directives::parse(token).is_some_and(|found| found.get("nonce").is_some())
     }
 
-    /// `nonce` must be unpredictable, and without quotes.
+    /// Starts an exchange. `nonce` must be unpredictable and must not contain quotes.
     pub(super) fn new(nonce: String) -> Self {
         Self { nonce }
     }
@@ -33,7 +34,8 @@ impl DigestMd5 {
         format!("realm=\"{REALM}\",nonce=\"{nonce}\",qop=\"auth\",charset=utf-8,algorithm=md5-sess")
     }
 
-    /// Checks the answer to the challenge. Returns the user and the proof that this server has the password, too.
+    /// Verifies the response to the challenge. Returns the user name and the server's proof that it
+    /// also knows the password.
     pub(super) fn verify(
         &self,
         answer: &[u8],
@@ -45,7 +47,7 @@ impl DigestMd5 {
         let (count, uri, response) = (needed("nc")?, needed("digest-uri")?, needed("response")?);
         let realm = found.get("realm").unwrap_or_default();
         let qop = found.get("qop").unwrap_or(b"auth");
-        // An answer counts once, so nobody can repeat what was overheard.
+        // A response is valid only once, which prevents replay attacks.
         if nonce != self.nonce.as_bytes()
             || count != b"00000001"
             || qop != b"auth"
@@ -61,10 +63,11 @@ impl DigestMd5 {
             count,
             qop,
             uri,
-            // Java's sends it along. It is who it proves to be.
+            // The Java client sends `authzid`. It is only hashed: the identity is always the
+            // authenticated user.
             authorization: found.get("authzid"),
         };
-        // Somebody unknown takes as long as somebody with a wrong password.
+        // An unknown user takes as long as a wrong password, so timing does not reveal user names.
         for secret in secrets(username, realm, password.unwrap_or_default()) {
             let expected = exchange.proof(&secret, Side::Client);
             if bool::from(expected.as_bytes().ct_eq(response)) && password.is_some() {
@@ -76,16 +79,16 @@ impl DigestMd5 {
     }
 }
 
-/// Whether a client has computed its answer for ZooKeeper: the same password may be in use elsewhere. Clients name
-/// whatever host they like.
+/// Returns true if the digest URI names the ZooKeeper service, since the same password may be used
+/// for other services. The host is not checked, because clients send arbitrary values.
 fn is_for_us(uri: &[u8]) -> bool {
     let service = uri.split(|byte| *byte == b'/').next();
     service.is_some_and(|service| service.eq_ignore_ascii_case(SERVICE.as_bytes()))
         && uri.contains(&b'/')
 }
 
-/// The hashes of user, realm and password that a client may have made: Java hashes a name or a password that fits
-/// Latin-1 in that, each for itself, and others have all in UTF-8.
+/// Returns every hash of user, realm and password that a client may have computed. Java encodes the
+/// name and the password each as Latin-1 if possible, while other clients always use UTF-8.
 fn secrets(username: &[u8], realm: &[u8], password: &str) -> Vec<[u8; 16]> {
     let users = [username.to_vec(), hashed_form(&text(username))];
     let passwords = [password.as_bytes().to_vec(), hashed_form(password)];
@@ -101,7 +104,7 @@ fn secrets(username: &[u8], realm: &[u8], password: &str) -> Vec<[u8; 16]> {
     secrets
 }
 
-/// As UTF-8, or else as Latin-1.
+/// Decodes `bytes` as UTF-8, falling back to Latin-1.
 fn text(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
@@ -122,7 +125,7 @@ mod tests {
         DigestMd5::new(NONCE.to_owned()).verify(answer.as_bytes(), &users)
     }
 
-    /// Computed apart, with Python's hashlib.
+    /// A test vector computed independently with Python's hashlib.
     const GOOD: &str = "username=\"chris\",realm=\"zk-sasl-md5\",nonce=\"OA6MG9tEQGm2hh\",nc=00000001,\
         cnonce=\"OA6MHXh6VqTrRk\",digest-uri=\"zookeeper/zk-sasl-md5\",qop=auth,charset=utf-8,\
         response=RESPONSE";
@@ -130,7 +133,7 @@ mod tests {
     const PROOF: &str = "rspauth=6141d16333713b2592fc5680f8d67c3e";
 
     #[test]
-    fn whoever_has_the_password_is_believed_and_is_shown_that_the_server_has_it() {
+    fn a_correct_password_is_accepted_and_the_server_returns_its_proof() {
         let good = GOOD.replace("RESPONSE", RESPONSE);
         let expected = ("chris".to_owned(), PROOF.to_owned());
         assert_eq!(verify(&good), Ok(expected.clone()));
@@ -138,9 +141,9 @@ mod tests {
         assert_eq!(verify(&spaced), Ok(expected));
     }
 
-    /// As the Java client 3.8 has answered a challenge.
+    /// The response was captured from the Java client 3.8.
     #[test]
-    fn a_client_may_say_whom_it_wants_to_be_taken_for() {
+    fn a_response_with_an_authzid_is_accepted() {
         let alice = (
             "alice".to_owned(),
             Secret::new("secret of alice".to_owned()),
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_else_a_client_answers_is_refused() {
+    fn wrong_credentials_and_malformed_responses_are_rejected() {
         let good = GOOD.replace("RESPONSE", RESPONSE);
         let wrong = |user: &str| {
             Err(SaslError::WrongPassword {
@@ -184,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mechanism_is_known_by_its_first_token() {
+    fn the_mechanism_is_detected_from_the_first_token() {
         for (token, is_meant) in [
             ("", true),
             (GOOD, true),
@@ -195,7 +198,7 @@ mod tests {
         }
     }
 
-    /// RFC 2831 and Java decide on the encoding of names and passwords one by one.
+    /// RFC 2831 and Java choose the encoding separately for the name and the password.
     #[test]
     fn names_and_passwords_may_be_hashed_in_latin1_and_in_utf8() {
         let uri = b"zookeeper/zk-sasl-md5";

@@ -1,8 +1,9 @@
-//! Who clients prove to be, and who has to prove anything.
+//! Client authentication: which identities a client has, and whether it must authenticate.
 //!
-//! [`Authentication`] has the rules, made of the configuration once. It is asked with what a client has sent, and
-//! answers with identities or a refusal: no I/O, no clock, no chance, which arrive as arguments. Connections ask it in
-//! `client_port`; whoever else has to know a superuser may as well. No error and no `Debug` has a password.
+//! [`Authentication`] holds the rules, built once from the configuration. It maps a client's
+//! credentials to identities or a rejection. It does no I/O, and takes time and randomness as
+//! arguments. Connections call it in `client_port`, and other code may use it to recognise a
+//! superuser. Errors and `Debug` output never contain a password.
 
 pub mod certificate;
 mod digest_md5;
@@ -24,7 +25,7 @@ pub use crate::config::jaas;
 use crate::config::{DigestAlgorithm, Secret, Settings};
 use sasl::Users;
 
-/// The rules of one server.
+/// A server's authentication rules.
 #[derive(Debug, Default)]
 pub struct Authentication {
     digest_disabled: bool,
@@ -40,27 +41,27 @@ pub struct Authentication {
     required_schemes: BTreeSet<String>,
 }
 
-/// What a client has proved by an `auth` request.
+/// The result of an accepted `auth` request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Proved {
     pub identities: Vec<Id>,
-    /// The client has named the superuser, and not its password.
+    /// True if the client gave the superuser's name with a wrong password.
     pub was_wrong_superuser: bool,
 }
 
 /// Why an `auth` request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// To the client this is final.
+    /// Authentication failed, and the client does not retry.
     #[error("the credentials were not accepted")]
     Failed,
-    /// The client is to try another server.
+    /// The client should try another server.
     #[error("the client requested a different ensemble name")]
     OtherEnsemble,
 }
 
 impl Authentication {
-    /// `seed` must be unpredictable.
+    /// Builds the rules from the configuration. `seed` must be unpredictable.
     pub(crate) fn of(config: &Settings, seed: &[u8; 32]) -> Self {
         let rules = &config.authentication;
         let users = rules.sasl_users.clone();
@@ -79,11 +80,12 @@ impl Authentication {
         }
     }
 
-    /// What `credentials` of a scheme prove, for a client that has proved `known` before.
+    /// Authenticates `credentials` under `scheme`, for a client that already has the identities
+    /// `known`.
     ///
     /// # Errors
     ///
-    /// [`Refused`]; the connection ends then.
+    /// [`Refused`], after which the connection is closed.
     pub fn prove(
         &self,
         scheme: Option<&str>,
@@ -96,9 +98,9 @@ impl Authentication {
         };
         match scheme {
             Some("digest") if !self.digest_disabled => Ok(self.digest(credentials)),
-            // An address is known without proof; asking for it changes nothing.
+            // The client's address is already known, so this request changes nothing.
             Some("ip") => Ok(nothing_new),
-            // So is a certificate.
+            // A certificate identity is already known from the TLS handshake.
             Some("x509") if known.iter().any(|id| id.scheme == "x509") => Ok(nothing_new),
             Some("ensemble") if self.ensemble_enabled => match &self.ensemble_names {
                 Some(names) if !credentials.is_empty() && !is_among(names, credentials) => {
@@ -110,7 +112,8 @@ impl Authentication {
         }
     }
 
-    /// Whoever has these credentials, `user:password`, and the superuser if they are its.
+    /// Returns the digest identity for `user:password`, plus the superuser identity if the
+    /// credentials match the superuser's.
     fn digest(&self, credentials: &[u8]) -> Proved {
         let id = digest_id(self.digest_algorithm, credentials);
         let user = |id: &str| id.split(':').next().map(str::to_owned);
@@ -127,7 +130,7 @@ impl Authentication {
         }
     }
 
-    /// Who somebody is that has logged in by SASL.
+    /// Returns the identities of a user who has authenticated with SASL.
     pub fn sasl_identities(&self, user: String) -> Vec<Id> {
         let is_super = self.sasl_superusers.contains(&user);
         let superuser = is_super.then(Id::superuser);
@@ -137,8 +140,11 @@ impl Authentication {
             .collect()
     }
 
-    /// Who somebody is that has shown this certificate (DER), which has been verified. Nobody, if it has no
-    /// subject, or with `ssl.clientIdentity=uri` no single URI name: all such certificates would be one person.
+    /// Returns the identities for a verified DER certificate.
+    ///
+    /// The result is empty if the certificate has no subject or, with `ssl.clientIdentity=uri`,
+    /// does not have exactly one URI name. All such certificates would otherwise share one
+    /// identity.
     pub fn certificate_identities(&self, certificate: &[u8]) -> Vec<Id> {
         let subject = match self.identifies_by_uri {
             true => certificate::uri_identity(certificate),
@@ -166,7 +172,7 @@ impl Authentication {
         self.digest_disabled
     }
 
-    /// Whether a client with these identities may ask for anything.
+    /// Returns true if a client with these identities is allowed to send requests.
     pub fn lets_in(&self, identities: &[Id]) -> bool {
         self.required_schemes.is_empty()
             || identities
@@ -180,12 +186,12 @@ impl Authentication {
         self.required_schemes.iter()
     }
 
-    /// Whether a client has to log in by SASL.
+    /// Returns true if SASL is one of the required schemes.
     pub fn requires_sasl(&self) -> bool {
         self.required_schemes.contains("sasl")
     }
 
-    /// Whether a client that fails to log in by SASL may stay, as nobody.
+    /// Returns true if a client that fails SASL authentication may stay connected, unauthenticated.
     pub fn tolerates_sasl_failures(&self) -> bool {
         self.sasl_failures_allowed && !self.requires_sasl()
     }
@@ -195,7 +201,7 @@ fn is_among(names: &BTreeSet<String>, name: &[u8]) -> bool {
     std::str::from_utf8(name).is_ok_and(|name| names.contains(name))
 }
 
-/// As [`quorate_protocol::digest_id`], with any algorithm.
+/// Like [`quorate_protocol::digest_id`], with a choice of hash algorithm.
 fn digest_id(algorithm: DigestAlgorithm, credentials: &[u8]) -> String {
     let hash = match algorithm {
         DigestAlgorithm::Sha1 => return quorate_protocol::digest_id(credentials),
@@ -209,10 +215,11 @@ fn digest_id(algorithm: DigestAlgorithm, credentials: &[u8]) -> String {
     format!("{user}:{hash}")
 }
 
-/// Who these tokens make of a client, one after the other, where `user` has the password `pencil`.
+/// Runs a SASL exchange with `tokens` and returns the authenticated user, if any. The only account
+/// is `user`, with the password `pencil`.
 #[cfg(feature = "fuzzing")]
 pub fn log_in(tokens: &[&[u8]]) -> Option<String> {
-    // Made once, as their keys take longer to derive than everything else that is tried.
+    // Built once, because key derivation takes longer than the rest of a fuzz iteration.
     static USERS: std::sync::LazyLock<Users> = std::sync::LazyLock::new(|| {
         let user = ("user".to_owned(), Secret::new("pencil".to_owned()));
         Users::new([user], &[0; 32])

@@ -1,8 +1,10 @@
-//! What this server shows by TLS, and whom it believes: certificates, keys, and the files they come from.
+//! TLS configuration: this server's certificates and keys, its trusted CAs, and the files that hold
+//! them.
 //!
-//! [`Credentials`] belong to one kind of port. Their files are read again by [`Credentials::reload`], and
-//! those that cannot be used change nothing. Every connection is verified anew: there is no resumption of
-//! TLS sessions, which would outlive the certificates that they were agreed on with.
+//! Each kind of port has its own [`Credentials`]. [`Credentials::reload`] rereads their files, and
+//! keeps the current credentials if the new files are unusable. Every connection is fully verified:
+//! TLS session resumption is disabled, because a session could outlive the certificates that
+//! established it.
 
 mod crl_file;
 mod error;
@@ -52,7 +54,8 @@ use crate::system::clock::{Clock as _, SystemClock};
 pub(crate) use crate::system::network::host_of;
 use crate::system::view_slot::ViewSlot;
 
-/// What TLS needs at one kind of port: our certificate, whom we trust, how strict we are. Reloadable.
+/// The reloadable TLS configuration of one kind of port: certificate, trust store and verification
+/// policy.
 pub struct Credentials {
     pub(crate) settings: TlsPortSettings,
     /// What [`Credentials::settings`] returns.
@@ -61,13 +64,13 @@ pub struct Credentials {
     restrictions: Arc<Restrictions>,
     revocations: Mutex<Revocations>,
     in_force: Mutex<InForce>,
-    /// Where others look for this server.
+    /// Supplies the addresses at which peers reach this server.
     addresses: Mutex<Addresses>,
     /// Why the last reload failed.
     reload_failure: Mutex<Option<String>>,
 }
 
-/// Without keys and certificates.
+/// Omits keys and certificates.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")
@@ -108,28 +111,29 @@ impl Credentials {
         Ok(credentials)
     }
 
-    /// From now on others look for this server where `addresses` says.
+    /// Replaces the source of the addresses at which peers reach this server.
     pub(crate) fn follow_addresses(&self, addresses: Addresses) {
         *self.addresses.lock() = addresses;
     }
 
-    /// For connections that are accepted from now on.
+    /// Returns the current configuration for accepting connections.
     pub fn acceptor(&self) -> Arc<rustls::ServerConfig> {
         Arc::clone(&self.in_force.lock().acceptor)
     }
 
-    /// For connections to other servers (mutual TLS).
+    /// Returns the current configuration for connecting to peers with mutual TLS.
     pub fn connector(&self) -> Arc<rustls::ClientConfig> {
         Arc::clone(&self.in_force.lock().connector)
     }
 
-    /// Reads the files again. Ok(true): they had changed, and count for new connections.
+    /// Rereads the files. Returns true if they have changed, in which case new connections use
+    /// them.
     ///
     /// # Errors
     ///
-    /// [`TlsError`]; the old ones stay in use.
+    /// [`TlsError`]; the previous credentials stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        // The lists come first, so that a new CA is never trusted without its list.
+        // Load the revocation lists first, so that a new CA is never trusted without its list.
         let mut revoked = self.reload_revocations();
         let stores = self.reload_stores();
         if matches!(stores, Ok(true)) {
@@ -146,7 +150,7 @@ impl Credentials {
         self.reload_failure.lock().clone()
     }
 
-    /// Describes the revocation list or the trust store if a part of it may be missing.
+    /// Returns a warning if the revocation list or the trust store may be incomplete.
     pub(crate) fn omission(&self) -> Option<String> {
         let of_lists = self.revocations.lock().warning.clone();
         of_lists.or_else(|| self.in_force.lock().omission.clone())
@@ -185,7 +189,8 @@ impl Credentials {
         Ok(true)
     }
 
-    /// When the first of our certificates expires (seconds since 1970), for a metric.
+    /// Returns the earliest expiry time of this server's certificates in Unix seconds, for a
+    /// metric.
     pub fn expires_at(&self) -> Option<i64> {
         self.in_force
             .lock()
@@ -195,7 +200,8 @@ impl Credentials {
             .min()
     }
 
-    /// When one of our certificates should have been renewed (seconds since 1970), for a metric.
+    /// Returns the earliest renewal deadline of this server's certificates in Unix seconds, for a
+    /// metric.
     pub fn renewal_due_at(&self) -> Option<i64> {
         self.in_force
             .lock()
@@ -205,7 +211,7 @@ impl Credentials {
             .min()
     }
 
-    /// What is wrong with our certificate by now, or will be soon.
+    /// Returns a current or imminent problem with this server's certificate.
     fn warning(&self) -> Option<TlsError> {
         let addresses = self.addresses.lock()();
         let in_force = self.in_force.lock();
@@ -217,13 +223,13 @@ impl Credentials {
     }
 }
 
-/// Whether a certificate is for a host, by name or address: for those that connect, whose name is known from
-/// their `server.N` line.
+/// Returns true if `certificate` is valid for `host`, a name or an address. Used for connecting
+/// peers, whose host is known from their `server.N` line.
 pub fn is_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
     Certificate::parse(certificate).is_ok_and(|certificate| certificate.is_for_host(host))
 }
 
-/// Seconds since 1970.
+/// Returns the current time in Unix seconds.
 fn now() -> i64 {
     SystemClock::new().wall_ms() / 1000
 }
@@ -240,10 +246,10 @@ fn not_safe(settings: &TlsPortSettings) -> Unsafe {
     }
 }
 
-/// The library's cryptography, with the cipher suites that are wanted.
+/// Returns the rustls crypto provider, restricted to the configured cipher suites.
 fn provider(settings: &TlsPortSettings) -> Result<CryptoProvider, TlsError> {
     let mut provider = ring::default_provider();
-    // Java has no number in the names of those of TLS 1.3.
+    // Java's names for TLS 1.3 suites start with `TLS_` instead of `TLS13_`.
     let name = |suite: &SupportedCipherSuite| {
         let name = format!("{:?}", suite.suite());
         name.replacen("TLS13_", "TLS_", 1)
@@ -255,7 +261,7 @@ fn provider(settings: &TlsPortSettings) -> Result<CryptoProvider, TlsError> {
             rustls::ProtocolVersion::TLSv1_3 => settings.tls13,
             _ => settings.tls12,
         };
-        // In the order in which they were written, which is that of preference.
+        // Keep the configured order, which is the order of preference.
         let wanted = wanted.iter().filter_map(|wanted| {
             let mut all = all.iter().filter(|suite| speaks(suite));
             all.find(|suite| name(suite) == *wanted).copied()

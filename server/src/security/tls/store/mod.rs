@@ -1,7 +1,7 @@
-//! Files of keys and certificates, as people have them: PEM, PKCS12 and JKS.
+//! Reads key stores and trust stores in PEM, PKCS12 and JKS format.
 //!
-//! What a file is, it says itself: since Java 9 `keytool` makes PKCS12 files whatever their name, and
-//! nobody renames a file that works.
+//! The format is detected from the contents. Since Java 9, `keytool` writes PKCS12 regardless of
+//! the file name, so the extension is unreliable.
 
 mod encryption;
 mod jks;
@@ -23,40 +23,42 @@ use super::error::{Role, StoreFault};
 use super::expiry::Lives;
 use crate::config::Store;
 
-/// Several times what all the authorities that browsers trust take.
+/// Maximum file size: several times the size of a browser's CA bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// What a store was read from. Equal files have equal contents.
+/// The raw input of a store. Equal values parse to equal contents.
 #[derive(PartialEq, Eq)]
 pub(super) struct Files {
     bytes: Vec<u8>,
     password: String,
-    /// A PEM file of certificates alone has its key beside it.
+    /// The adjacent `.key` file, for a PEM file that contains only certificates.
     key: Option<Vec<u8>>,
-    /// Anybody on this machine may read the file of the key.
+    /// True if the file that holds the key is world-readable.
     is_public: bool,
 }
 
-/// What this server shows of a key store.
+/// The key and certificate chain that this server presents from a key store.
 pub(super) struct Shown {
     pub(super) identity: CertifiedKey,
-    /// When another certificate of the store is the better one, in seconds since 1970.
+    /// The time, in Unix seconds, from which another certificate in the store is preferred.
     pub(super) better_from: Option<i64>,
     pub(super) lives: Lives,
 }
 
-/// What a store holds.
+/// The parsed contents of a store.
 #[derive(Default)]
 struct Contents {
-    /// Or why they cannot be read, which is no matter to those who look for certificates.
+    /// Private keys, or the errors from reading them. Such errors do not affect callers that need
+    /// only certificates.
     keys: Vec<Result<PrivateKeyDer<'static>, Fault>>,
-    /// Those that belong to a key, or may do so.
+    /// Certificates that belong, or may belong, to a key.
     certificates: Vec<CertificateDer<'static>>,
-    /// Those to believe others by.
+    /// Certificates to use as trust anchors.
     trusted: Vec<CertificateDer<'static>>,
 }
 
-/// Why a store cannot be read, before anybody knows whose password it is.
+/// Why a store cannot be parsed, without the context of which store and password setting are
+/// involved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Damaged,
@@ -81,7 +83,7 @@ impl Files {
                 .as_ref()
                 .map_or_else(String::new, |secret| secret.expose().to_owned()),
         };
-        // Beside a trust store there may be the authority's, which is none of our business.
+        // A key next to a trust store may be the CA's private key, which must not be read.
         let is_beside = role == Role::KeyStore && pem::is_pem(&bytes) && !pem::has_key(&bytes);
         let beside = is_beside.then(|| read(&store.path.with_extension("key")));
         let key = match beside {
@@ -89,7 +91,7 @@ impl Files {
                 mode = its_mode;
                 Some(key)
             }
-            // Whoever needs it says that there is none.
+            // A missing key is reported later, when it is needed.
             Some(Err(_)) | None => None,
         };
         Ok(Self {
@@ -100,7 +102,7 @@ impl Files {
         })
     }
 
-    /// Whether anybody on this machine may read the key.
+    /// Returns true if the file that holds the key is world-readable.
     pub(super) fn is_public(&self) -> bool {
         self.is_public
     }
@@ -110,8 +112,8 @@ impl Files {
         !pem::is_pem(&self.bytes) || Pem::new(&self.bytes).is_whole
     }
 
-    /// The key to show, and its certificates. Of several it is the one that is valid and lasts longest. `now`: seconds
-    /// since 1970.
+    /// Selects the key and certificate chain to present. Of several, the valid one that expires
+    /// last is chosen. `now` is in Unix seconds.
     pub(super) fn shown(
         &self,
         store: &Store,
@@ -157,11 +159,11 @@ impl Files {
         })
     }
 
-    /// The certificates to believe others by.
+    /// Returns the store's trust anchors.
     pub(super) fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, StoreFault> {
         let contents = self.contents(Role::TrustStore)?;
-        // PEM does not say what a certificate is there for: one with a key, and nobody to sign others, is our
-        // own.
+        // PEM does not record a certificate's purpose. A file with a key and without a CA or
+        // self-signed certificate is this server's own identity, not a trust store.
         let may_be_believed = |certificate: &CertificateDer<'_>| {
             Certificate::parse(certificate)
                 .is_ok_and(|it| it.is_authority() || it.issuer == it.subject)
@@ -183,9 +185,9 @@ impl Files {
             [] => return Err(StoreFault::Empty),
             _ if pem::is_pem(bytes) => ("PEM", pem::read(bytes, &self.password)),
             [0xfe, 0xed, 0xfe, 0xed, ..] => ("JKS", jks::read(bytes, &self.password)),
-            // JCEKS, a JKS with other encryption.
+            // JCEKS, a variant of JKS with different encryption.
             [0xce, 0xce, 0xce, 0xce, ..] => return Err(StoreFault::UnknownKind),
-            // One certificate as browsers export it.
+            // A single DER certificate, as exported by browsers.
             _ if Certificate::parse(bytes).is_ok() => {
                 let certificate = CertificateDer::from(bytes.to_vec());
                 let contents = Contents {
@@ -233,7 +235,7 @@ pub(super) fn read(path: &Path) -> Result<(Vec<u8>, u32), StoreFault> {
     }
 }
 
-/// Without the line break that editors put at its end.
+/// Reads a password file, stripping the trailing newline that editors add.
 fn password_in(path: &Path) -> Result<String, StoreFault> {
     let unreadable = |source| StoreFault::PasswordUnreadable {
         path: path.to_owned(),
