@@ -1,11 +1,11 @@
-//! The line of contenders for a lock: their order, and the one that each has to wait for.
+//! The queue of contenders for a lock: their order, and which one each must wait for.
 //!
-//! A contender is an ephemeral sequential child of the directory. Each watches one other only, the
-//! nearest before it that excludes it, so that a release wakes one and not all.
+//! A contender is an ephemeral sequential child of the directory. Each watches only the nearest
+//! predecessor that excludes it, so a release does not wake every waiter.
 //!
-//! No holder of another library is ignored in silence. Contenders of known libraries are waited
-//! for, and so are other znodes that are ephemeral and numbered. A holder without a place in the
-//! line is an error, as it cannot be waited for. All other children are named in the log.
+//! Holders from other libraries are never silently ignored. We wait for contenders of known
+//! libraries, and for any other znode that is ephemeral and numbered. A holder that has no queue
+//! position cannot be waited for, so it causes an error. All other children are logged.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -28,23 +28,23 @@ use crate::shared::directory::{self, Kind, Lifetime};
 use crate::shared::sequence::Number;
 use crate::{Error, OnSessionLoss};
 
-/// Unknown children that are remembered after they have gone.
+/// Size above which the cache of unknown children is pruned of those that no longer exist.
 const STRANGERS_MAX: usize = 128;
-/// Unknown children that are read together.
+/// Maximum number of unknown children that are read in one pipelined batch.
 const PIPELINED: usize = 64;
 
-/// The contenders that one has to wait for.
+/// Selects the predecessors that a contender must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Everybody who came before.
+    /// All predecessors.
     All,
-    /// Those who came before and do not only read.
+    /// All predecessors except readers.
     Writers,
-    /// So many may ask for permits at a time, as long as all before them do not mind.
+    /// Up to N contenders may request permits concurrently, if all their predecessors support it.
     Ahead(usize),
 }
 
-/// A contender as its name shows it.
+/// A contender, as described by its znode name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub(crate) name: String,
@@ -70,8 +70,8 @@ impl Candidate {
         self.parsed.number
     }
 
-    /// A candidate that takes over has its leader's number, and so have all that were ever asked
-    /// to. Only one of these may lead, so names break the tie.
+    /// A candidate that takes over shares its leader's sequence number, as can any candidate that
+    /// was asked to take over earlier. Only one of them may lead, so names break the tie.
     fn comes_before(&self, other: &Self) -> bool {
         match self.number() == other.number() {
             true => self.name < other.name,
@@ -80,18 +80,18 @@ impl Candidate {
     }
 }
 
-/// The place of a contender in the line.
+/// A contender's position in the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// Ours.
+    /// No predecessor blocks the contender.
     First,
-    /// Behind this one, which it has to wait for.
+    /// The contender must wait for the named predecessor.
     After(String),
-    /// Not in the line.
+    /// The contender is not in the queue.
     Missing,
 }
 
-/// The position of `me`, from the names of the children.
+/// Returns the position of the contender named `me`.
 pub(crate) fn position(candidates: &[Candidate], me: &str, rule: Rule) -> Position {
     let Some(own) = candidates.iter().find(|candidate| candidate.name == me) else {
         return Position::Missing;
@@ -100,7 +100,7 @@ pub(crate) fn position(candidates: &[Candidate], me: &str, rule: Rule) -> Positi
     nearest.map_or(Position::First, |other| Position::After(other.name.clone()))
 }
 
-/// All that `own` has to wait for, the nearest first.
+/// Returns the predecessors that `own` must wait for, nearest first.
 fn in_the_way<'a>(candidates: &'a [Candidate], own: &Candidate, rule: Rule) -> Vec<&'a Candidate> {
     let before = candidates.iter().filter(|other| other.comes_before(own));
     let mut before: Vec<&Candidate> = before.collect();
@@ -121,7 +121,7 @@ fn in_the_way<'a>(candidates: &'a [Candidate], own: &Candidate, rule: Rule) -> V
     before
 }
 
-/// All contenders, first come first.
+/// Sorts contenders into arrival order.
 pub(crate) fn in_order(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
     let Some(pivot) = candidates.first().map(Candidate::number) else {
         return candidates;
@@ -130,54 +130,55 @@ pub(crate) fn in_order(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
     candidates
 }
 
-/// The line at one directory, and the options with which we join it.
+/// The queue in one directory, and the options for joining it.
 #[derive(Clone, Debug)]
 pub(crate) struct Contenders {
     pub(crate) client: Client,
     pub(crate) path: String,
     pub(crate) kind: Kind,
     pub(crate) acl: Vec<AclEntry>,
-    /// Of the directory, if it has to be created.
+    /// The lifetime of the directory, if it has to be created.
     pub(crate) lifetime: Lifetime,
-    /// Children of no pattern that we know, each named in the log once: whether it is waited for.
+    /// Maps each unrecognized child to whether we wait for it, so that none is logged twice.
     strangers: Arc<Mutex<HashMap<String, bool>>>,
-    /// The directory is known to be ours.
+    /// Whether the directory is known to belong to this kind of recipe.
     claimed: Arc<Mutex<bool>>,
-    /// The highest latch key in the last list of an election's candidates.
+    /// The highest latch key in the latest listing of an election's candidates.
     latch_key: Arc<Mutex<u64>>,
 }
 
-/// A place in the line. Dropping it gives the place up: the znode is deleted in the background, for
-/// as long as the session lives.
+/// An entry in the queue. Dropping it deletes the znode in the background, retrying for as long as
+/// the session lives.
 #[derive(Debug)]
 pub(crate) struct Place {
     client: Client,
     path: String,
     name: String,
-    /// The path of its companion.
+    /// The path of the companion znode.
     pub(crate) companion: Option<String>,
     pub(crate) session: SessionId,
-    /// The zxid of its creation, which grows along the line. Zero if the server has not reported it, as Apache ZooKeeper
-    /// before 3.8.4 does not for a place with a companion.
+    /// The creation zxid, which increases along the queue. Zero if the server did not report it,
+    /// which is the case for a place with a companion on Apache ZooKeeper before 3.8.4.
     pub(crate) created: FencingToken,
-    /// The data of its znode.
+    /// The znode's data.
     pub(crate) identity: String,
-    /// The leader that this place follows, with the leader's own number.
+    /// The leader that this place directly follows, and whose sequence number it shares.
     behind: Option<String>,
-    /// The znode and companion that may have replaced it: the answer is not there yet.
+    /// The znode and companion that may have replaced the current ones, while the outcome of the
+    /// move is unknown.
     moving_to: Option<(String, Option<String>)>,
-    /// The list against which its latch key was checked, until the wait uses it.
+    /// The listing that the latch key was checked against, kept for the wait to reuse.
     first_list: Option<Vec<Candidate>>,
-    /// The record as it was when the place became first: a write of it begins there.
+    /// The record as read when the place became first. The grant's write starts from it.
     pub(crate) record: Option<StoredRecord>,
-    /// The lock's stat, if the list that was requested together with the create has shown this place as first.
+    /// The lock's stat, if the listing pipelined with the create showed this place as first.
     pub(crate) listed: Option<Stat>,
     /// The lock's stat just before the create. Only a contender with a lock delay reads it.
     pub(crate) before_joining: Option<Stat>,
-    /// A watch of its znode, which held no request when it was read.
+    /// A watch on the znode, which contained no request when it was last read.
     pub(crate) requests: Option<Watcher>,
     runtime: tokio::runtime::Handle,
-    /// The znode stays when this is dropped.
+    /// If true, dropping the place does not delete the znode.
     is_kept: bool,
 }
 
@@ -214,7 +215,8 @@ impl Place {
         &self.name
     }
 
-    /// Returns its position. A place that has lost its companion is missing, because kazoo would not wait for it.
+    /// Returns this place's position. A place that has lost its companion counts as missing,
+    /// because kazoo would not wait for it.
     pub(crate) fn position(&self, candidates: &[Candidate], rule: Rule) -> Position {
         let is_whole = |it: &Candidate| it.name == self.name && it.has_companion;
         match self.companion.is_none() || candidates.iter().any(is_whole) {
@@ -241,12 +243,12 @@ impl Place {
         self.behind.is_some()
     }
 
-    /// From now on it may be that znode instead.
+    /// Records a pending move to `path`, so that dropping the place also deletes the new znodes.
     pub(crate) fn may_move_to(&mut self, path: &str, companion: Option<&str>) {
         self.moving_to = Some((path.to_owned(), companion.map(str::to_owned)));
     }
 
-    /// It is another znode now, behind that leader.
+    /// Records that the place has moved to `path`, directly behind `leader`.
     pub(crate) fn moved_to(&mut self, path: String, leader: String) {
         path.rsplit('/')
             .next()
@@ -259,7 +261,7 @@ impl Place {
         self.behind = Some(leader);
     }
 
-    /// The znode stays when this is dropped.
+    /// Consumes the place without deleting its znode.
     pub(crate) fn keep(mut self) {
         self.is_kept = true;
     }
@@ -267,10 +269,10 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // A znode of a session that is over is gone by itself, and the next session may have made
-        // another of this name.
+        // If the session has ended, the server deletes the znode, and the next session may have
+        // created another with the same name.
         if !self.is_kept && self.client.session() == Some(self.session) {
-            // It may be dropped outside of the runtime.
+            // The place may be dropped outside the runtime.
             let _runtime = self.runtime.enter();
             companion::delete_in_background(&self.client, &self.path, self.companion.as_deref());
             if let Some((path, companion)) = &self.moving_to {
@@ -301,10 +303,9 @@ impl Contenders {
         }
     }
 
-    /// Takes the last place in the line, with the identity in the znode: the session's id if there is no
-    /// other.
+    /// Joins the end of the queue. The znode's data is `identity`, or the session ID by default.
     ///
-    /// Cancel safe: no znode stays behind.
+    /// Cancel safe: no znode is left behind.
     pub(crate) async fn join(
         &self,
         (naming, rank): (Naming, Option<Rank>),
@@ -314,7 +315,7 @@ impl Contenders {
         let mut corrected = None;
         loop {
             let Some(session) = self.client.session() else {
-                // No session now, or none any more: the request's error says which.
+                // The client is between sessions or closed for good. This request reveals which.
                 self.client.exists(&self.path).await?;
                 continue;
             };
@@ -343,8 +344,8 @@ impl Contenders {
         }
     }
 
-    /// Sends the request that creates a contender's znodes, and returns it with their identity. Without a `key`, a candidate
-    /// takes its latch key from the last list.
+    /// Sends the request that creates a contender's znodes, and returns it with their identity.
+    /// Without a `key`, a candidate takes its latch key from the latest listing.
     pub(crate) fn create(
         &self,
         session: SessionId,
@@ -389,7 +390,7 @@ impl Contenders {
         *self.claimed.lock() = is_claimed;
     }
 
-    /// Makes sure, once, that the directory is there and not another recipe's.
+    /// Ensures that the directory exists and does not belong to another recipe. Success is cached.
     pub(crate) async fn claim(&self) -> Result<(), Error> {
         if self.is_claimed() {
             return Ok(());
@@ -402,7 +403,7 @@ impl Contenders {
             self.lifetime,
         )
         .await?;
-        // Before anything is created: a directory with another recipe's contenders is refused.
+        // Reject a directory that has another recipe's contenders before creating ours.
         let (names, _) = match self.client.children(&self.path).await {
             Err(error) if error.is(Reason::NoNode) => return Ok(()),
             children => children?,
@@ -412,12 +413,12 @@ impl Contenders {
         Ok(())
     }
 
-    /// The directory was missing: the next `claim` checks it again.
+    /// Makes the next `claim` check the directory again, after it was found missing.
     pub(crate) fn disclaim(&self) {
         self.set_claimed(false);
     }
 
-    /// The contenders among the children. Others are named in the log, once each.
+    /// Returns the contenders among the children `names`. Other children are logged once each.
     ///
     /// Cancel safe.
     ///
@@ -485,8 +486,9 @@ impl Contenders {
         Ok(candidates)
     }
 
-    /// A lock of this library creates its child before it has read the directory. It withdraws when it finds our record there, so
-    /// its mistake must not fail the directory's rightful users.
+    /// Returns true if the lock contender `name` will leave without intervention. This library's
+    /// locks create their child before reading the directory, and withdraw on finding our record
+    /// there, so their mistake must not fail the directory's rightful users.
     async fn will_withdraw(&self, name: &str) -> Result<bool, Error> {
         if !revocation::is_ours(name) || self.kind == Kind::Semaphore {
             return Ok(false);
@@ -495,7 +497,7 @@ impl Contenders {
         Ok(record.is_some_and(|it| it.stat.data_length > 0))
     }
 
-    /// Fails if the directory has a holder without a place in a line.
+    /// Fails if the directory has a holder from a recipe that does not queue.
     ///
     /// # Errors
     ///
@@ -519,7 +521,8 @@ impl Contenders {
             .map_or(Ok(()), |found| Err(self.foreign(found)))
     }
 
-    /// Fails if one of these children is ephemeral. Any other is a nested lock, and is read only once.
+    /// Fails if one of these children is ephemeral. The others are nested locks, and are read only
+    /// once.
     async fn refuse_kazoo_semaphore(&self, mut names: Vec<&String>) -> Result<(), Error> {
         names.retain(|name| !self.strangers.lock().contains_key(*name));
         for batch in names.chunks(PIPELINED) {
@@ -546,7 +549,7 @@ impl Contenders {
         }
     }
 
-    /// A contender of an unknown library: it is taken to exclude us.
+    /// Builds a candidate for a contender from an unknown library, which is assumed to exclude us.
     fn unknown(&self, name: &str, mut parsed: Parsed) -> Candidate {
         if self.kind == Kind::Semaphore {
             parsed.role = Role::Permit;
@@ -554,8 +557,8 @@ impl Contenders {
         Candidate::new(name, parsed)
     }
 
-    /// Whether the child `leases` is that of a semaphore of Curator's, and no directory of the user's that
-    /// happens to have this name.
+    /// Returns true if the child `leases` belongs to a Curator semaphore, rather than being a
+    /// user's directory that happens to have this name.
     async fn has_leases(&self, names: &[String]) -> Result<bool, Error> {
         let leases = match self.client.children(&self.child("leases")).await {
             Ok((leases, _)) => leases,
@@ -565,12 +568,12 @@ impl Contenders {
         };
         let is_lease =
             |name: &String| Parsed::of(name).is_some_and(|lease| lease.role == Role::Permit);
-        // Where there are none, the directory `locks` tells: semaphores have one.
+        // If there are no leases, a sibling named `locks` indicates a semaphore.
         if !leases.is_empty() || !names.iter().any(|name| name == "locks") {
             return Ok(leases.iter().any(is_lease));
         }
         match self.client.get(&self.child("leases")).await {
-            // It may itself be an idle lock.
+            // `leases` may itself be an idle lock.
             Ok((data, _)) => Ok(directory::owner(&data).is_none_or(|kind| kind == Kind::Semaphore)),
             Err(error) if error.is(Reason::NoNode) => Ok(false),
             Err(error) if error.is(Reason::NoAuth) => Ok(true),
@@ -578,8 +581,8 @@ impl Contenders {
         }
     }
 
-    /// The unknown children that are ephemeral, and so may hold it. Each is read once: that does
-    /// not change.
+    /// Returns the unknown children that are ephemeral and so may hold the lock. Each is read only
+    /// once, because a znode's type never changes.
     async fn ephemeral(&self, strangers: Vec<Candidate>) -> Result<Vec<Candidate>, Error> {
         let (known, new): (Vec<_>, Vec<_>) = {
             let known = self.strangers.lock();
@@ -635,10 +638,10 @@ impl Contenders {
         }
     }
 
-    /// Waits until this place is first, and returns who waits behind it.
+    /// Waits until this place is first, and returns the next waiter.
     ///
-    /// A child with a lower number was created before ours, so a server that knows ours knows it too:
-    /// a server that lags behind can make us wait longer, never shorter.
+    /// A child with a lower number was created before ours, so any server that has ours also has
+    /// that child. A lagging server can therefore lengthen the wait, but never shorten it.
     ///
     /// Cancel safe.
     ///
@@ -655,8 +658,9 @@ impl Contenders {
         let mut is_told = false;
         let mut requests = RequestWatch::default();
         loop {
-            // Sent together: the grant needs both if we are first. Not for elections, where most
-            // candidates wait, and for long. Semaphores have no record.
+            // Pipeline the record read with the listing, because the grant needs both if we are
+            // first. Elections skip this, since most candidates wait for a long time. Semaphores
+            // have no record.
             let is_soon = matches!(self.kind, Kind::Lock | Kind::ReadWriteLock);
             let (record, candidates) = match first_look.take() {
                 Some(look) if place.accept(&look, rule) => {
@@ -706,8 +710,8 @@ impl Contenders {
             if found.is_none() {
                 continue;
             }
-            // An event does not say who is next: the line is read again either way. At the end of
-            // the session, the next request says so.
+            // An event does not identify the next holder, so the queue is always read again. If the
+            // session has ended, the next request reports it.
             match self.kind {
                 Kind::Election => {
                     let asked = self.take_over_request(place, &mut requests);
@@ -721,7 +725,7 @@ impl Contenders {
         }
     }
 
-    /// Sets the data of a contender's znode. `false` if it has gone.
+    /// Sets the data of a contender's znode. Returns false if the znode no longer exists.
     pub(crate) async fn tell(&self, name: &str, data: String) -> Result<bool, Error> {
         revocation::tell(&self.client, &self.child(name), data).await
     }
@@ -733,8 +737,8 @@ impl Contenders {
     }
 }
 
-/// After `error`, waits for a new session where that is the policy. Returns the error if another
-/// attempt cannot succeed.
+/// Prepares to retry after `error`, waiting for a new session if needed. Returns the error if the
+/// policy forbids a retry or a retry cannot succeed.
 pub(crate) async fn after_loss(
     client: &Client,
     lost: Option<SessionId>,
@@ -742,7 +746,7 @@ pub(crate) async fn after_loss(
     error: Error,
 ) -> Result<(), Error> {
     let may_go_on = match &error {
-        // Lost: between the grant and its first look at the session.
+        // `Lost` arises between the grant and the first check of the session.
         Error::Displaced { .. } | Error::Lost { .. } => true,
         Error::Client(error) => error.needs_new_session() || client.session() != lost,
         _ => false,
@@ -777,7 +781,7 @@ mod tests {
     }
 
     #[test]
-    fn each_waits_for_the_nearest_before_it() {
+    fn contender_waits_for_its_nearest_predecessor() {
         let line = line(&[30, 10, 20]);
         let after = |me: usize| position(&line, &line[me].name, Rule::All);
         assert_eq!(after(1), Position::First);
@@ -790,7 +794,7 @@ mod tests {
     }
 
     #[test]
-    fn contenders_of_all_libraries_stand_in_one_line() {
+    fn contenders_of_all_libraries_share_one_queue() {
         let names = [
             "_c_a-lock-0000000003",
             "b__lock__0000000001",
@@ -833,7 +837,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_ask_for_permits_at_a_time_unless_one_before_them_would_mind() {
+    fn ahead_rule_admits_n_contenders_unless_a_predecessor_lacks_support() {
         let ahead = |number: u32| format!("_c_{number:032x}-ahead-lock-{number:010}");
         let earlier = format!("_c_{:032x}-lock-{:010}", 4, 4);
         let names = [ahead(1), ahead(2), ahead(3), earlier, ahead(5), ahead(6)];
@@ -848,7 +852,7 @@ mod tests {
         );
         assert_eq!(of(&line, 2, 2), after(0));
         assert_eq!(of(&line, 1, 1), after(0));
-        // The earlier version lets nobody ask beside it, however many may.
+        // A contender from an earlier version blocks all behind it, whatever the limit.
         assert_eq!([4, 5].map(|me| of(&line, me, 9)), [after(3), after(3)]);
         let mut line = line;
         line.remove(3);
@@ -857,7 +861,7 @@ mod tests {
     }
 
     #[test]
-    fn of_those_who_stand_behind_one_leader_one_has_its_turn() {
+    fn names_break_ties_between_equal_sequence_numbers() {
         let names = ["b", "a", "c"].map(|mark| format!("_c_{mark}-latch-0000000005"));
         let mut line: Vec<_> = names.iter().map(|name| candidate(name)).collect();
         line.push(candidate("_c_0-latch-0000000009"));
@@ -870,7 +874,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn exactly_one_has_its_turn_and_each_waits_for_another_also_across_the_wrap(
+        fn contenders_form_a_single_chain_across_wraparound(
             start in any::<u32>(),
             steps in prop::collection::vec(1_u32..1000, 1..20),
             is_quorate in any::<bool>(),

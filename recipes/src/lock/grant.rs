@@ -1,13 +1,16 @@
-//! Grants: the one write that makes the first in line the holder, and the one that gives it back.
+//! The write that grants a lock to the first contender in the queue, and the write that releases
+//! it.
 //!
-//! A grant is `multi[ check(my znode), setData(directory, record) ]`, and its zxid is the fencing token:
-//! it grows with every grant whatever the order in which the contenders' znodes were created. A
-//! zombie cannot write one: once its session is over its znode is gone, and the check fails.
+//! A grant is `multi[ check(my znode), setData(directory, record) ]`. Its zxid is the fencing
+//! token, which increases with every grant regardless of the order in which the contenders' znodes
+//! were created. A client whose session has ended cannot write a grant: its znode is gone, so the
+//! check fails.
 //!
 //! A free lock needs no such write before the work begins: see [`fast_path`](super::fast_path).
 //!
-//! Who gives a lock back grants it to the next in line with the same write, and the same check of that one's znode.
-//! The next one learns of it by reading, and begins only while its session is proven, as after a grant of its own.
+//! A releasing holder grants the lock to the next contender in the same transaction, with the same
+//! check on that contender's znode. The successor learns of the grant by reading the record. As
+//! after its own grant, it starts work only while its session is proven to be alive.
 
 use std::time::Duration;
 
@@ -24,13 +27,13 @@ use crate::shared::directory::{Kind, refuse_strangers};
 use crate::shared::retry::Retry;
 use crate::{Error, StopReason};
 
-/// How often the record may change under a write before it is given up. Only holders and operators
-/// write it.
+/// Maximum attempts to write the record while it keeps changing. Only holders and operators write
+/// it.
 const ATTEMPTS_MAX: u32 = 64;
-/// The pause after a failure that may pass.
+/// The delay before retrying after a transient failure.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The reason in the record of a holder that has not given it back.
+/// The reason recorded for a holder that disappeared without releasing.
 const LOST: &str = "it was lost";
 
 /// A record as it was read or written.
@@ -46,19 +49,19 @@ impl StoredRecord {
     }
 }
 
-/// Where in a transaction the check of the znode and the write of the record are.
+/// Transaction indexes of the operation on the holder's znode and of the record write.
 const CHECK: usize = 0;
 const SET: usize = 1;
-/// Where the next holder is checked, if there is one.
+/// Transaction index of the check on the successor's znode, if there is a successor.
 const NEXT: usize = 2;
 
 impl Contenders {
-    /// Reads the directory's record. `None` if there is no directory.
+    /// Reads the directory's record. Returns `None` if the directory does not exist.
     pub(crate) async fn read_record(&self) -> Result<Option<StoredRecord>, Error> {
         self.seen(self.client.get(&self.path).await)
     }
 
-    /// The record in the result of a read of the directory.
+    /// Parses the record from the result of reading the directory's znode.
     pub(crate) fn seen(
         &self,
         read: Result<(Bytes, Stat), quorate_client::Error>,
@@ -74,7 +77,7 @@ impl Contenders {
         }
     }
 
-    /// Records that `place` holds it now.
+    /// Records `place` as the holder.
     ///
     /// Cancel safe: dropping the place deletes the znode, and the grant with it.
     pub(crate) async fn grant(
@@ -89,7 +92,8 @@ impl Contenders {
         let lease_duration = Some(rounded_up(lease_duration));
         let granted = |record: &Record| record.node == node && !record.released;
         let known = place.record.clone();
-        // By the last holder, unless it took us for one like itself.
+        // The previous holder may already have granted us the lock. That grant assumes our settings
+        // match its own, so it is usable only if they do.
         if let Some(seen) = &known
             && granted(&seen.record)
             && seen.record.lease_duration_seconds == lease_duration
@@ -115,10 +119,12 @@ impl Contenders {
         Ok(stored)
     }
 
-    /// Grants it to one of several who may hold it together: they must not wait for each other's
-    /// write of the record. The grant is a write of the contender's own znode, and its zxid the
-    /// token. No later contender is granted anything that excludes it before it has gone, so tokens
-    /// grow all the same; and once the session is over there is nothing to write.
+    /// Grants shared access, and returns the fencing token.
+    ///
+    /// Shared holders must not wait for each other's record writes, so the grant is a write to the
+    /// contender's own znode, and its zxid is the token. Tokens still increase, because no later
+    /// contender gets a conflicting grant until this one has left. Once the session has ended, the
+    /// znode is gone and the write fails.
     ///
     /// Cancel safe.
     pub(crate) async fn grant_shared(&self, place: &Place) -> Result<FencingToken, Error> {
@@ -128,7 +134,8 @@ impl Contenders {
             match set.await {
                 Ok(stat) => return Ok(FencingToken::of(stat.mzxid)),
                 Err(error) if error.is(Reason::NoNode) => return Err(self.displaced()),
-                // It was applied, or somebody asks for it already; what is asked stays.
+                // An earlier attempt was applied, or a client has already requested revocation. The
+                // retry writes back the current data, which preserves such a request.
                 Err(error) if error.is(Reason::BadVersion) => {}
                 Err(error) if error.is_retryable() => self.pause_if_refused(&error).await,
                 Err(error) => return Err(error.into()),
@@ -142,8 +149,8 @@ impl Contenders {
         Err(self.contended(place.path()))
     }
 
-    /// For how long the holder in `seen` was known to be lost when `place` was taken, by the servers' clocks. The
-    /// first to see the loss writes it into the record.
+    /// Returns how long the holder in `seen` had been known to be lost when `place` was created, by
+    /// the servers' clocks. The first contender to notice the loss writes it into the record.
     pub(crate) async fn lost_for(
         &self,
         place: &Place,
@@ -179,7 +186,7 @@ impl Contenders {
         Ok(())
     }
 
-    /// Always the shortest pause: callers wait for the lock.
+    /// Always uses the shortest backoff, because callers are waiting for the lock.
     async fn pause_if_refused(&self, error: &quorate_client::Error) {
         Retry::new(&self.client).pause_if_refused(error).await;
     }
@@ -191,8 +198,9 @@ impl Contenders {
         }
     }
 
-    /// Changes the record for as long as the znode `node` exists. If the outcome of a write is lost
-    /// with the connection, `is_done` says whether the record shows it.
+    /// Applies `change` to the record, provided that the znode `node` exists. If a connection loss
+    /// leaves the outcome of a write unknown, `is_done` decides whether the record already shows
+    /// it.
     ///
     /// # Errors
     ///
@@ -206,7 +214,8 @@ impl Contenders {
         Ok(self.write_record_from(None, node, is_done, change).await?.0)
     }
 
-    /// The same, from a known record: its version tells if it has changed since. Also returns whether the response to the write was lost.
+    /// Like `write_record`, but starts from a `known` record, whose version reveals any later
+    /// change. Also returns whether the response to the write was lost.
     async fn write_record_from(
         &self,
         mut known: Option<StoredRecord>,
@@ -227,7 +236,7 @@ impl Contenders {
                 return Ok((seen, true));
             }
             if seen.record.is_taken() {
-                // What is written now hides the zxid that was the token.
+                // This write replaces the `mzxid` that served as the token, so store the token.
                 seen.record.token = Some(seen.token().get());
             }
             change(&mut seen.record);
@@ -241,8 +250,8 @@ impl Contenders {
                 Err(error)
                     if error.target().index() == Some(SET) && error.is(Reason::BadVersion) => {}
                 Err(error) if error.is(Reason::NoNode) => return Err(self.displaced()),
-                // It may have been applied, or may still be: the version tells one from the other, as
-                // of two writes at one version only one is.
+                // The write may have been applied, or may still be. Retrying is safe, because only
+                // one of two writes conditional on the same version can succeed.
                 Err(error) if error.outcome() == Outcome::Unknown && error.is_retryable() => {
                     may_be_done = true;
                 }
@@ -253,8 +262,9 @@ impl Contenders {
         Err(self.contended(&self.path))
     }
 
-    /// Gives back what `lease` held: the record says so, and its znodes are gone, in one step. `next` has it
-    /// then, if it is still there. Goes on until that is so or the session is over. `granted` is the record as the grant left it.
+    /// Releases `lease`, atomically updating the record and deleting the holder's znodes. The same
+    /// transaction grants the lock to `next`, if it is still queued. Retries until the release
+    /// succeeds or the session ends. `granted` is the record as the grant left it.
     ///
     /// # Errors
     ///
@@ -295,7 +305,7 @@ impl Contenders {
                     seen.record = record;
                     seen
                 }
-                // The record names another holder, or none: it stays.
+                // The record names another holder, or none, so leave it unchanged.
                 Ok(_) => break,
                 Err(error) if is_over(&error) => {
                     return Err(self.lost(StopReason::SessionOver));
@@ -349,7 +359,7 @@ impl Contenders {
         self.delete_held(lease, may_be_done).await
     }
 
-    /// Gives back what was granted by [`Contenders::grant_shared`]: no record names its holder.
+    /// Releases a grant from [`Contenders::grant_shared`], whose holder is not in the record.
     ///
     /// # Errors
     ///
@@ -358,7 +368,7 @@ impl Contenders {
         self.delete_held(lease, false).await
     }
 
-    /// `may_be_done`: the znode may have been deleted by us already.
+    /// Deletes the holder's znodes. `may_be_done` means that an earlier attempt may have done so.
     async fn delete_held(&self, lease: &Lease, may_be_done: bool) -> Result<(), Error> {
         let deleted = match lease.companion() {
             None => self.client.delete(lease.node()).await,
@@ -374,7 +384,7 @@ impl Contenders {
             }
             Err(_) => {
                 self.delete_each(lease).await?;
-                // Perhaps because it was gone.
+                // These deletes also succeed if the znode was already gone.
                 self.gone(lease.session(), true)
             }
         }
@@ -411,12 +421,12 @@ impl Contenders {
         Ok(())
     }
 
-    /// The znode is gone, and was held by `session`.
+    /// Returns the result of a release that found the znode of `session` already deleted.
     fn gone(&self, session: SessionId, may_be_done: bool) -> Result<(), Error> {
         if !may_be_done {
             return Err(self.lost(StopReason::NodeDeleted));
         }
-        // If the session has ended meanwhile, its end may have deleted the znode before we did.
+        // If the session has ended meanwhile, that may have deleted the znode before we did.
         match self.client.session() == Some(session) {
             true => Ok(()),
             false => Err(self.lost(StopReason::SessionOver)),

@@ -1,10 +1,10 @@
-//! The names of contenders, here and in other libraries, and their order.
+//! Contender znode names, in this and other libraries, and their order.
 //!
-//! A contender is an ephemeral sequential child of the recipe's directory. Every library has its
-//! own way to name them, and sorts by it; exclusion between languages is a matter of names. A child
-//! with a name of any known library counts as a contender, so we wait for all of them; whether they
-//! wait for us depends on the [`Naming`] that we choose. Any other numbered child may be a
-//! contender of an unknown library: see [`Child`].
+//! A contender is an ephemeral sequential child of the recipe's directory. Each library names and
+//! sorts contenders in its own way, so mutual exclusion across languages depends on names. We wait
+//! for any child that is named in the style of a known library; whether that library waits for us
+//! depends on the [`Naming`] that we choose. Any other numbered child may be a contender from an
+//! unknown library: see [`Child`].
 
 use crate::lock::{companion, latch_key};
 use crate::shared::directory::Kind;
@@ -37,21 +37,21 @@ pub enum Naming {
     Universal,
 }
 
-/// The kind of access that a contender wants, as far as its name tells.
+/// The kind of access that a contender requests, as inferred from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Role {
-    /// To be the only one.
+    /// Exclusive access.
     Exclusive,
-    /// To share it with other readers.
+    /// Access shared with other readers.
     Shared,
-    /// To lead.
+    /// Leadership in an election.
     Lead,
-    /// One of several permits.
+    /// One of a semaphore's permits.
     Permit,
 }
 
-/// The text between the client's mark and the number, and its meaning. The longest that fits
-/// counts, so that `__rlock__` is not taken for `lock-`.
+/// The text between the client's mark and the sequence number, and the role that it denotes. The
+/// first match wins.
 const PATTERNS: [(&str, Role); 9] = [
     ("__rlock__", Role::Shared),
     ("__READ__", Role::Shared),
@@ -65,12 +65,12 @@ const PATTERNS: [(&str, Role); 9] = [
     ("x-", Role::Exclusive),
 ];
 
-/// Begins what comes after the mark in the names of a semaphore's contenders, at `locks` and at `leases`, if
-/// several of the line may ask for permits at a time: see [`Semaphore`](crate::Semaphore). Earlier versions and
-/// Curator take such a name for any other.
+/// Follows the mark in the names of a semaphore's contenders, under both `locks` and `leases`, to
+/// signal that several may request permits concurrently: see [`Semaphore`](crate::Semaphore).
+/// Earlier versions and Curator treat such names as ordinary ones.
 const AHEAD: &str = "ahead-";
 
-/// Whether a semaphore's contender of this name does not mind others that ask for a permit at the same time.
+/// Returns true if the semaphore contender `name` lets others request permits concurrently.
 pub(crate) fn goes_ahead(name: &str) -> bool {
     split_mark(name).is_some_and(|(_, rest)| rest.starts_with(AHEAD))
 }
@@ -81,23 +81,23 @@ pub(crate) fn split_mark(name: &str) -> Option<(&str, &str)> {
     is_hexadecimal(digits, 32).then(|| name.split_at(name.len() - rest.len()))
 }
 
-/// A child of the directory, as far as its name tells.
+/// A child of the directory, classified by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Child {
-    /// A contender of a library that we know.
+    /// A contender from a known library.
     Contender(Parsed),
-    /// Numbered by the server, as contenders are, but of no pattern that we know. If it is ephemeral, it
-    /// may well hold the lock.
+    /// Has a sequence number, like a contender, but matches no known pattern. If it is ephemeral,
+    /// it may hold the lock.
     Numbered(Parsed),
-    /// Where `InterProcessSemaphoreMutex` and other semaphores of Curator's have their leases.
+    /// The directory for the leases of Curator's semaphores, such as `InterProcessSemaphoreMutex`.
     Leases,
-    /// A holder without a place in a line, described.
+    /// A holder from a recipe that does not queue, with a description for the error message.
     Other(&'static str),
     /// 32 hexadecimal digits: a holder of kazoo's `Semaphore` if it is ephemeral, or else a nested lock named after a hash.
     Hexadecimal,
     /// The second znode of a contender: see [`companion`].
     Companion,
-    /// No contender.
+    /// Not a contender.
     Stranger,
 }
 
@@ -115,7 +115,7 @@ impl Child {
             _ if is_hexadecimal(name, 32) => return Self::Hexadecimal,
             _ => {}
         }
-        // The end of an id may look like a number.
+        // The end of an ID may look like a sequence number.
         match Parsed::of_unknown(name) {
             Some(parsed) if !is_mark(name) && !ends_in_uuid(name) => Self::Numbered(parsed),
             _ => Self::Stranger,
@@ -134,7 +134,7 @@ fn ends_in_uuid(name: &str) -> bool {
         && (parts.iter().zip(lengths)).all(|(part, length)| is_hexadecimal(part, length))
 }
 
-/// A name, taken apart.
+/// A parsed contender name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Parsed {
     pub(crate) number: Number,
@@ -143,7 +143,7 @@ pub(crate) struct Parsed {
 }
 
 impl Parsed {
-    /// Takes a child's name apart; `None` if it is no contender of any library we know.
+    /// Parses a child's name. Returns `None` unless it is a contender from a known library.
     pub(crate) fn of(name: &str) -> Option<Self> {
         let (head, digits) = split_number(name)?;
         let number = Number::parse(digits)?;
@@ -151,7 +151,7 @@ impl Parsed {
             "x-" => is_zookeepers(head),
             "n_" => head == "n_",
             "latch-" if latch_key::is_keyed(head) => true,
-            // `block-7` is none, unless it is ephemeral.
+            // A name like `block-7` must not match. It contends only if it is ephemeral.
             "latch-" | "lock-" | "lease-" => head
                 .strip_suffix(pattern)
                 .is_some_and(|mark| !mark.ends_with(char::is_alphabetic)),
@@ -164,7 +164,7 @@ impl Parsed {
         })
     }
 
-    /// The same for a name that fits no pattern: it is taken to want exclusive access.
+    /// Parses a numbered name that matches no pattern, assuming that it requests exclusive access.
     fn of_unknown(name: &str) -> Option<Self> {
         let (_, digits) = split_number(name)?;
         Some(Self {
@@ -174,13 +174,13 @@ impl Parsed {
         })
     }
 
-    /// The same name with another number.
+    /// Returns `name` with its sequence number replaced by `number`.
     pub(crate) fn renumbered(&self, name: &str, number: Number) -> String {
         let head = split_number(name).map_or(name, |(head, _)| head);
         format!("{head}{}", number.digits())
     }
 
-    /// The recipe other than `wanted` that uses such names, if there is one and no other does.
+    /// Returns the recipe that this name implies, if that is unambiguous and differs from `wanted`.
     pub(crate) fn other_recipe(&self, wanted: Kind) -> Option<Kind> {
         let kind = match self.pattern {
             "latch-" | "n_" => Kind::Election,
@@ -192,19 +192,20 @@ impl Parsed {
     }
 }
 
-/// Splits off the number: ten characters as servers write it (`%010d`), eleven for the longest of
-/// those that have wrapped. The sign is one of them: after -1000000000 comes -999999999.
+/// Splits off the sequence number. Servers format it as `%010d`: ten characters, or eleven for the
+/// longest wrapped numbers. The sign counts as a character, so -1000000000 is followed by
+/// -999999999.
 fn split_number(name: &str) -> Option<(&str, &str)> {
     let digits = name.bytes().rev().take_while(u8::is_ascii_digit).count();
     let unsigned = match digits {
         0..=8 => return None,
-        // There has to be a sign.
+        // Nine digits are valid only after a minus sign.
         9 => name.len() - 9,
-        // The server writes ten at most, so what is before them belongs to the name; unless there is
-        // no other way to read it, as with eleven digits, which then fits no pattern.
+        // The server writes at most ten digits, so any before them belong to the name. A name like
+        // `lock-` plus eleven digits therefore matches no pattern.
         _ => name.len() - 10,
     };
-    // The sign belongs to the number if what is before it ends a pattern itself.
+    // A hyphen is the number's sign if the text before it already ends with a pattern.
     match name[..unsigned].strip_suffix('-') {
         Some(head) if ends_a_pattern(head) => Some(name.split_at(head.len())),
         _ if digits == 9 => None,
@@ -220,8 +221,8 @@ fn ends_a_pattern(head: &str) -> bool {
     ends || is_zookeepers(head)
 }
 
-/// `x-<session>-`, after a mark or without one: ZooKeeper's Java recipe writes the session in decimal,
-/// its C recipe in 16 hexadecimal digits.
+/// Returns true for `x-<session>-`, with or without a preceding mark. ZooKeeper's Java recipe
+/// writes the session ID in decimal, and its C recipe as 16 hexadecimal digits.
 fn is_zookeepers(head: &str) -> bool {
     let Some(head) = head.strip_suffix('-') else {
         return false;
@@ -235,8 +236,8 @@ fn is_zookeepers(head: &str) -> bool {
     matches!(session, Some((true, digits)) if is_decimal(digits) || is_hexadecimal(digits, 16))
 }
 
-/// The name that a contender asks for: the server appends the number, the client's mark comes in
-/// front.
+/// Returns the name prefix for a new contender. The client prepends its mark, and the server
+/// appends the sequence number.
 pub(crate) fn prefix(kind: Kind, naming: Naming, role: Role, session: i64) -> String {
     match (naming, role) {
         (_, Role::Lead) => "latch-".to_owned(),
@@ -258,14 +259,14 @@ mod tests {
     use super::*;
 
     const MARK: &str = "_c_00112233445566778899aabbccddeeff-";
-    /// So many znodes were recorded.
+    /// The number of znodes in the fixture.
     const RECORDED: usize = 43;
 
     fn number(digits: &str) -> Number {
         Number::parse(digits).expect("it is a number")
     }
 
-    /// One line of the record: what a lock makes of the child, whether it is ephemeral, its name.
+    /// Yields the fixture's rows: expected classification, whether the znode is ephemeral, name.
     fn recorded() -> impl Iterator<Item = [&'static str; 3]> {
         let lines = include_str!("fixtures/znodes.txt").lines();
         lines.filter(|line| !line.starts_with('#')).map(|line| {
@@ -275,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_recipes_of_other_libraries_really_made_is_known_for_what_it_is() {
+    fn classifies_znodes_recorded_from_other_libraries() {
         for [expected, _, name] in recorded() {
             let seen = match Child::of(name) {
                 Child::Contender(parsed) => match parsed.role {
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn contenders_are_known_with_any_session_and_number() {
+    fn parses_contenders_with_any_session_id_format() {
         for (name, role) in [
             ("x-72057594037927936-0000000007", Role::Exclusive),
             ("x--72057594037927936-0000000007", Role::Exclusive),
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_has_numbered_may_contend_whatever_its_name() {
+    fn unknown_sequential_names_are_possible_contenders() {
         for name in [
             "0000000007",
             "job-0000000007",
@@ -328,7 +329,7 @@ mod tests {
                 other => panic!("{name}: {other:?}"),
             }
         }
-        // Ids that end in ten digits, by chance.
+        // IDs that happen to end in ten digits.
         for name in [
             "own-ae8b26984f614742bf183e1234567890",
             "ddf2cced-fe02-44ab-8110-c81234567890",
@@ -339,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_no_contenders() {
+    fn parse_rejects_unrecognized_names() {
         for name in [
             "",
             "locks",
@@ -361,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_we_create_is_what_we_know() {
+    fn generated_names_parse_to_the_same_role_and_number() {
         for naming in [Naming::Curator, Naming::Kazoo, Naming::JavaRecipe] {
             for role in [Role::Exclusive, Role::Shared, Role::Lead, Role::Permit] {
                 if (naming, role) == (Naming::JavaRecipe, Role::Shared) {
@@ -389,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_semaphore_knows_who_goes_ahead() {
+    fn goes_ahead_matches_only_current_semaphore_names() {
         for role in [Role::Exclusive, Role::Permit] {
             let own = prefix(Kind::Semaphore, Naming::Curator, role, 1);
             let name = format!("{MARK}{own}0000000012");
@@ -397,7 +398,7 @@ mod tests {
             assert_eq!(Parsed::of(&name).expect("it is known").role, role);
         }
         for name in [
-            // Of an earlier version, and of Curator's.
+            // Names from an earlier version and from Curator.
             "_c_00112233445566778899aabbccddeeff-lock-0000000012",
             "_c_0b9a3c55-7c4b-4e0e-8c8a-111111111111-lock-0000000012",
             "ahead-lock-0000000012",
@@ -408,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn order_survives_the_wrap_of_numbers_on_either_server() {
+    fn order_survives_signed_and_unsigned_wraparound() {
         for (earlier, later) in [
             ("0", "1"),
             ("9", "10"),
@@ -427,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_keeps_all_but_its_number() {
+    fn renumbered_changes_only_the_number() {
         let name = format!("{MARK}latch--2147483648");
         let parsed = Parsed::of(&name).expect("it is known");
         let renumbered = parsed.renumbered(&name, number("7"));
@@ -435,14 +436,14 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_written_as_servers_write_it() {
+    fn digits_match_the_server_format() {
         assert_eq!(number("7").digits(), "0000000007");
         assert_eq!(number("-2147483648").digits(), "-2147483648");
         assert_eq!(number("2147483648").digits(), "-2147483648");
     }
 
     #[test]
-    fn a_latch_betrays_an_election_and_a_reader_a_lock_for_readers() {
+    fn other_recipe_detects_latch_and_reader_names() {
         let other_recipe =
             |name: &str, wanted| Parsed::of(name).expect("it is known").other_recipe(wanted);
         let latch = format!("{MARK}latch-0000000001");

@@ -1,20 +1,24 @@
 //! A semaphore: a limited number of permits.
 //!
-//! The layout is that of Curator's `InterProcessSemaphoreV2`: below the semaphore, `leases` has a
-//! child for each permit, and only those in front of the line at `locks` may add one. So only they
-//! watch the permits, and it is fair. Safety depends on the order of the permits' numbers, not on
-//! the line: the lowest numbers, up to the limit, are the holders.
+//! The layout matches Curator's `InterProcessSemaphoreV2`. Under the semaphore's znode, `leases`
+//! has one child per permit, and only contenders at the front of the queue in `locks` may add one.
+//! Only those contenders watch the permits, which makes the semaphore fair. Safety depends on the
+//! permits' sequence numbers, not on the queue: the lowest numbers, up to the limit, are the
+//! holders.
 //!
-//! - **In front** are [`AHEAD_MAX`] at most, so that one is there whenever a permit comes free. They keep their
-//!   place in the line until they hold one. Their names say that they go ahead together ([`goes_ahead`]); whoever
-//!   has another name goes alone, once all before it have a permit, and all behind it wait. Curator's needs that: it
-//!   counts the children of `leases`, waits until there are no more than the limit, and would starve beside others
-//!   that wait there. So do earlier versions, which would be overtaken.
-//! - **The limit** can be changed in the semaphore's record. A waiter reads it after the permits, so it never takes a
-//!   permit beyond the limit in force. Holders beyond a lowered limit keep theirs, and count against it.
-//! - **The token** of a permit is the zxid of its creation: permits are granted in the order of their numbers, and so
-//!   of these. It needs no write of its own, while others wait. An earlier version's token is that of a later
-//!   write, but that one comes before anybody behind it in the line adds a permit.
+//! - **The front of the queue** has up to [`AHEAD_MAX`] contenders, so that one is ready whenever a
+//!   permit is released. They stay queued until they hold a permit. Their names signal that they
+//!   can proceed concurrently ([`goes_ahead`]). A contender with any other name proceeds alone,
+//!   once all its predecessors have permits, and blocks those behind it. Curator requires this: it
+//!   waits until `leases` has no more children than the limit, and would starve if others were also
+//!   waiting there. Earlier versions of this crate require it too, or they would be overtaken.
+//! - **The limit** can be changed in the semaphore's record. A waiter reads it after the permits,
+//!   so it never takes a permit beyond the limit in force. Holders beyond a lowered limit keep
+//!   their permits, which count against it.
+//! - **The token** of a permit is its creation zxid. Permits are granted in sequence number order,
+//!   which is also zxid order, so the token needs no extra write while others wait. Earlier
+//!   versions use the zxid of a later write, but that write happens before any contender queued
+//!   behind them adds a permit.
 //!
 //! [`goes_ahead`]: crate::lock::naming::goes_ahead
 
@@ -33,11 +37,11 @@ use crate::lock::view::{Contender, Holder};
 use crate::lock::wait_limit::{Obstacle, Waiting};
 use crate::shared::directory::{self, Kind, refuse_strangers};
 
-/// How often the record may change under a write before it is given up.
+/// Maximum attempts to write the record while other clients keep changing it.
 const ATTEMPTS_MAX: u32 = 16;
-/// How many wait for permits at `leases` at a time; each change there wakes all of them. From the moment that one has
-/// its permit until another has come there, two writes and some reads pass: with 16 that is enough for 300 grants a
-/// second where a request takes 10 ms.
+/// Maximum number of contenders waiting in `leases` at a time; each change there wakes all of them.
+/// Replacing a waiter that has obtained its permit takes two writes and a few reads, so 16 sustain
+/// 300 grants per second at 10 ms per request.
 const AHEAD_MAX: usize = 16;
 
 /// A distributed semaphore: at most `limit` clients hold a permit at a time. Cheap to clone.
@@ -167,23 +171,24 @@ struct Agreed {
     recipe: Kind,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     limit: Option<u32>,
-    /// Present once the limit has been changed, and so overrides that of every client. Permits up to this zxid were
-    /// granted under an earlier limit; that only affects who is listed as a holder.
+    /// Present once the limit has been changed, in which case the stored limit overrides every
+    /// client's. Permits up to this zxid were granted under an earlier limit, which only affects
+    /// the listing of holders.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     granted_through: Option<i64>,
-    /// Fields of later versions are kept.
+    /// Preserves fields written by later versions.
     #[serde(flatten)]
     rest: serde_json::Map<String, serde_json::Value>,
 }
 
 impl Agreed {
     fn to_bytes(&self) -> Vec<u8> {
-        // Keys are strings and values are plain: there is nothing that could not be written.
+        // Serialization cannot fail: keys are strings and values are plain data.
         serde_json::to_vec(self).unwrap_or_default()
     }
 }
 
-/// Data that decodes is encoded to the same again.
+/// Checks that any data that decodes survives a round trip.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn fuzzing(data: &[u8]) {
     if let Ok(agreed) = serde_json::from_slice::<Agreed>(data) {
@@ -194,7 +199,7 @@ pub(crate) fn fuzzing(data: &[u8]) {
     }
 }
 
-/// The two directories of a semaphore: its permits, and the line for them.
+/// The two directories of a semaphore: its permits, and the queue for them.
 #[derive(Clone, Debug)]
 pub(crate) struct Permits {
     path: String,
@@ -225,7 +230,8 @@ impl Permits {
         permits
     }
 
-    /// How many of the line may ask for a permit: twice as many as can come free at once.
+    /// Returns how many queued contenders may request a permit concurrently: twice as many as can
+    /// be released at the same time, capped at `AHEAD_MAX`.
     pub(crate) fn ahead(&self) -> usize {
         self.limit_in(None).saturating_mul(2).min(AHEAD_MAX)
     }
@@ -259,7 +265,7 @@ impl Permits {
             directory::claim_with_acl(client, path, Kind::Semaphore, &semaphore.acl).await?;
             let (data, stat) = client.get(path).await?;
             let mut agreed = self.agreed(&data);
-            // The holders so far follow the stored limit, whatever this handle was given.
+            // Existing holders are determined by the stored limit, not by this handle's.
             agreed.granted_through.get_or_insert(0);
             let mut granted_through = 0;
             for permit in self.granted(Some(&agreed)).await?.iter().rev() {
@@ -284,7 +290,7 @@ impl Permits {
         })
     }
 
-    /// Makes sure that all clients use the same limit: the first one writes it down.
+    /// Ensures that all clients use the same limit. The first client stores it.
     ///
     /// # Errors
     ///
@@ -305,7 +311,7 @@ impl Permits {
             let known: Result<Agreed, _> = serde_json::from_slice(&data);
             let is_changed = known.as_ref().is_ok_and(|it| it.granted_through.is_some());
             let known = known.ok().and_then(|known| known.limit);
-            // Most of the time there is nothing to look at but its own two.
+            // Usually the only children are `locks` and `leases`, which need no check.
             if known.is_none() || stat.num_children > 2 {
                 semaphore.refuse_others().await?;
             }
@@ -368,7 +374,7 @@ impl Permits {
         Ok(held)
     }
 
-    /// All permits that were asked for, in order: those beyond the limit are not held yet.
+    /// Returns all requested permits, in order. Those beyond the limit are not held yet.
     async fn held(&self) -> Result<Vec<Candidate>, Error> {
         Ok(in_order(permits_of(self.leases.read().await?)))
     }
@@ -378,17 +384,17 @@ impl Permits {
         Ok(self.held().await?.len() < self.limit_in(stored.await?.as_ref()))
     }
 
-    /// Whether the permit is one of the first.
+    /// Returns true if the permit's position is within the limit.
     ///
-    /// A child with a lower number was created before ours, so a server that knows ours knows it too:
-    /// a server that lags behind can make us wait longer, never shorter.
+    /// A child with a lower number was created before ours, so any server that has ours also has
+    /// that child. A lagging server can therefore lengthen the wait, but never shorten it.
     pub(crate) async fn has(&self, place: &Place) -> Result<bool, Error> {
         let held = self.held().await?;
         let limit = self.limit_in(self.stored().await?.as_ref());
         is_among(&held, place.name(), limit).ok_or_else(|| self.leases.displaced())
     }
 
-    /// Waits until the permit is one of the first. Cancel safe.
+    /// Waits until the permit's position is within the limit. Cancel safe.
     pub(crate) async fn wait_for(&self, place: &Place, waiting: &Waiting) -> Result<(), Error> {
         let leases = &self.leases;
         let mut is_told = false;
@@ -453,7 +459,7 @@ fn permits_of(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
     candidates
 }
 
-/// Whether `name` is one of the first; `None` if it is not there.
+/// Returns whether `name` is among the first `limit` permits, or `None` if it is absent.
 fn is_among(held: &[Candidate], name: &str, limit: usize) -> Option<bool> {
     let place = held.iter().position(|permit| permit.name == name)?;
     Some(place < limit)
@@ -464,7 +470,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_numbers_have_permits_also_across_the_wrap() {
+    fn lowest_numbers_hold_permits_across_wraparound() {
         let names = ["-2147483648", "2147483647", "2147483646", "-2147483647"];
         let held: Vec<_> = names
             .iter()
@@ -480,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn only_permits_count() {
+    fn permits_of_ignores_other_roles() {
         let names = ["_c_a-lock-0000000001", "_c_a-lease-0000000002"];
         let held = names
             .iter()

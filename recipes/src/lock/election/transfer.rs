@@ -1,9 +1,10 @@
 //! Leadership transfer to a named candidate.
 //!
-//! The leader asks the candidate, by the data of the candidate's own znode, to stand behind it. The
-//! candidate creates a znode with the leader's own number, which no other library takes for
-//! anything but the first in line, and deletes its old one, in one step. From then on it waits for
-//! the leader's znode to go, and all others wait for the candidate. Its companion moves with it.
+//! The leader writes a request into the candidate's znode, asking it to queue directly behind the
+//! leader. In one transaction, the candidate deletes its old znode and creates one with the
+//! leader's sequence number, which every other library sorts to the front of the queue. The
+//! candidate then waits for the leader's znode to be deleted, and all other candidates wait for it.
+//! Its companion znode moves with it.
 
 use std::time::Duration;
 
@@ -26,20 +27,21 @@ use crate::lock::{companion, latch_key, revocation};
 pub(crate) struct TakeOverRequest {
     /// The name of the leader's znode.
     leader: String,
-    /// The version of the candidate's znode: a leader that withdraws its request changes it.
+    /// The version of the candidate's znode, which changes if the leader withdraws the request.
     version: i32,
 }
 
-/// Follows a candidate's own znode for requests. It outlasts each wait for another candidate.
+/// Watches a candidate's own znode for requests, across successive waits for predecessors.
 #[derive(Debug, Default)]
 pub(crate) struct RequestWatch {
     watcher: Option<Watcher>,
-    /// When it was last read, it held the candidate's identity, and no request.
+    /// Whether the last read found the candidate's identity rather than a request.
     is_idle: bool,
 }
 
 impl RequestWatch {
-    /// The watch, for a holder. `None` if there was a request: the holder has to read it.
+    /// Returns the watch for the holder to reuse, or `None` if the holder must read the znode
+    /// because it may contain a request.
     pub(crate) fn if_idle(self) -> Option<Watcher> {
         self.watcher.filter(|_| self.is_idle)
     }
@@ -53,7 +55,7 @@ impl Contenders {
         Ok(latch_key::is_watched_by_latch(name, &self.read().await?))
     }
 
-    /// Resolves when a leader asks this candidate to stand behind it.
+    /// Resolves when a leader asks this candidate to queue directly behind it.
     ///
     /// Cancel safe.
     ///
@@ -84,9 +86,9 @@ impl Contenders {
         }
     }
 
-    /// Gives up the place in the line for one right behind the leader.
+    /// Moves `place` to the position directly behind the leader.
     ///
-    /// Cancel safe: a place that is dropped deletes either of its znodes.
+    /// Cancel safe: dropping the place deletes both the old and the new znode.
     pub(crate) async fn move_behind(
         &self,
         asked: &TakeOverRequest,
@@ -97,7 +99,7 @@ impl Contenders {
         let (Some(own), Some(leaders)) = (own, Parsed::of(leader)) else {
             return Ok(());
         };
-        // The same mark, with the leader's number: no two candidates can have the same name.
+        // Keeping our mark with the leader's number makes the name unique among candidates.
         let mut name = own.renumbered(place.name(), leaders.number);
         let mut companion = None;
         if place.companion.is_some() {
@@ -107,7 +109,7 @@ impl Contenders {
         let path = self.child(&name);
         let identity = place.identity.clone();
         if name == place.name() {
-            // It stands there already, and is asked again.
+            // A repeated request: the candidate is already in position.
             self.tell(&name, identity).await?;
             place.moved_to(path, leader.to_owned());
             return Ok(());
@@ -131,7 +133,7 @@ impl Contenders {
         }
         match transaction.await {
             Ok(_) => {}
-            // There is another request now, or none.
+            // The request was replaced or withdrawn.
             Err(error) if error.is(Reason::BadVersion) => return Ok(()),
             // The leader has gone, or our znode was deleted. The request is void.
             Err(error) if error.is(Reason::NoNode) => {
@@ -139,8 +141,8 @@ impl Contenders {
                 return Ok(());
             }
             Err(error) if error.outcome() == Outcome::Unknown => {
-                // One of the two znodes exists: a read tells which. A request that was lost on its
-                // way may still arrive; `sync` is answered after it.
+                // Exactly one of the two znodes exists, and a read shows which. The transaction may
+                // still be in flight, so wait for a `sync`, which is ordered after it.
                 self.client.sync(&self.path).await?;
                 match self.client.exists(&path).await? {
                     Some(stat) if stat.ephemeral_owner == place.session.get() => {}
@@ -166,7 +168,7 @@ pub(super) async fn hand_over(
         candidate: candidate.to_owned(),
         why,
     };
-    // One at a time: of two candidates that are asked only one can be next.
+    // Serialize transfers, because only one candidate can be next.
     let handing_over = lease.handing_over().await;
     if lease.stop_reason().is_some() {
         return Err(refused("the leader is already stopping"));
@@ -181,7 +183,7 @@ pub(super) async fn hand_over(
         let number = Parsed::of(name).map(|other| other.number);
         name != own && number == place
     };
-    // An earlier attempt, whose caller has gone, may have asked it.
+    // An earlier, cancelled attempt may already have moved a candidate behind us.
     let next = candidates.iter().find(|other| has_our_place(&other.node));
     if next.is_some_and(|next| next.identity != candidate) {
         return Err(refused("a transfer to another candidate is pending"));
@@ -211,7 +213,7 @@ pub(super) async fn hand_over(
         runtime: Handle::current(),
     };
     note(line, lease, Some(candidate)).await?;
-    // Half a session: one that lives answers within a heartbeat or two.
+    // Half the session timeout is enough: a live candidate responds within a heartbeat or two.
     let limit = line.client.session_timeout() / 2;
     let asked = match next {
         Some(_) => Ok(true),
@@ -241,14 +243,14 @@ async fn note(line: &Contenders, lease: &Lease, to: Option<&str>) -> Result<(), 
     Ok(())
 }
 
-/// A request to a candidate. If it is dropped before the answer, the request is withdrawn, also
-/// from the record: the leader goes on.
+/// A transfer request that awaits the candidate's response. Dropping it withdraws the request and
+/// clears it from the record, and the leader continues to lead.
 struct PendingTransfer {
     line: Contenders,
     lease: Lease,
-    /// `None`: it stands behind the leader already.
+    /// `None` if the candidate is already directly behind the leader.
     successor: Option<Contender>,
-    /// As long as this is held, no other candidate is asked.
+    /// Prevents requests to other candidates while held.
     handing_over: Option<OwnedMutexGuard<()>>,
     runtime: Handle,
 }
@@ -258,7 +260,7 @@ impl PendingTransfer {
         self.handing_over = None;
     }
 
-    /// Cancel safe: it goes on.
+    /// Withdraws the request. Cancel safe: the withdrawal continues in the background.
     async fn take_back(mut self) {
         if let Some(taking_back) = self.begin_to_take_back() {
             taking_back.await.ok();
@@ -269,7 +271,7 @@ impl PendingTransfer {
         let handing_over = self.handing_over.take()?;
         let (line, lease) = (self.line.clone(), self.lease.clone());
         let successor = self.successor.take();
-        // It may be dropped outside of the runtime.
+        // The transfer may be dropped outside the runtime.
         let _runtime = self.runtime.enter();
         let process = self.line.client.process();
         Some(process.spawn(async move {
@@ -302,8 +304,8 @@ pub(super) async fn ask(
     limit: Duration,
     give_up: impl Future,
 ) -> Result<bool, Error> {
-    // If its znode is gone, the candidate has gone for good, or an earlier attempt has reached it,
-    // and it stands behind us already.
+    // If the znode is missing, the candidate has either left or already moved behind us in response
+    // to an earlier attempt.
     line.tell(&successor.node, revocation::take_over(own))
         .await?;
     let has_gone = tokio::select! {
@@ -312,13 +314,13 @@ pub(super) async fn ask(
     };
     match has_gone {
         Ok(has_gone) => has_gone?,
-        // It does not answer. It must not take over later, unexpectedly.
+        // Withdraw the request on timeout, so the candidate cannot take over unexpectedly later.
         Err(_) => {
             line.tell(&successor.node, successor.identity.clone())
                 .await?;
         }
     }
-    // It may have gone for good, or stand behind us now.
+    // Check whether the candidate has moved behind us or has left.
     let (Some(place), Some((mark, _))) = (Parsed::of(own), split_mark(&successor.node)) else {
         return Ok(false);
     };
@@ -326,7 +328,7 @@ pub(super) async fn ask(
     Ok(candidates.any(|it| it.number() == place.number && it.name.starts_with(mark)))
 }
 
-/// Resolves when there is no such znode.
+/// Resolves once the znode `name` does not exist.
 async fn has_gone(line: &Contenders, name: &str) -> Result<(), Error> {
     loop {
         let (found, changed) = line.client.exists(&line.child(name)).watch().await?;
