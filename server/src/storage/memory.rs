@@ -1,4 +1,4 @@
-//! A disk in memory that loses what was not synced, for tests and simulation.
+//! An in-memory disk that loses unsynced data, for tests and simulation.
 //!
 //! Data become durable sector by sector (512 bytes, written completely or not at all), and names
 //! directory by directory. [`MemoryDisk::crash`] returns to the durable state plus any part of the
@@ -17,10 +17,10 @@ use super::file::{Disk, File, Room, resize_zeroed};
 
 /// The unit that a disk writes completely or not at all.
 pub const SECTOR: u64 = 512;
-/// What a disk without a limit says that it has.
+/// The capacity that an unlimited disk reports.
 const ROOMY: u64 = 1 << 40;
 
-/// A disk in memory. Clones share it, and a power cut ends all of them.
+/// An in-memory disk. Clones share it, and a power cut invalidates all of them.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     state: Arc<Mutex<State>>,
@@ -28,7 +28,7 @@ pub struct MemoryDisk {
     generation: u64,
 }
 
-/// Without the contents, which may be long.
+/// Omits the contents, which may be large.
 impl fmt::Debug for MemoryDisk {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("MemoryDisk").finish_non_exhaustive()
@@ -118,7 +118,7 @@ impl MemoryDisk {
         self.state.lock().capacity = bytes;
     }
 
-    /// Has every write take new room before it gives back the old, also in the middle of a file, as
+    /// Makes every write, including an overwrite, allocate new space before it frees the old, as
     /// btrfs and ZFS do.
     pub fn copy_on_write(&self) {
         self.state.lock().copies_on_write = true;
@@ -156,12 +156,12 @@ impl MemoryDisk {
         self.state.lock().corrupt_next_write = true;
     }
 
-    /// Makes all folder syncs fail, or succeed again.
+    /// Makes all directory syncs fail, or succeed again.
     pub fn fail_folder_syncs(&self, fail: bool) {
         self.state.lock().fail_folder_syncs = fail;
     }
 
-    /// Makes folder syncs succeed without any effect.
+    /// Makes directory syncs succeed without any effect.
     pub fn ignore_folder_syncs(&self) {
         self.state.lock().ignore_folder_syncs = true;
     }
@@ -180,7 +180,7 @@ impl MemoryDisk {
             .map(|inode| state.inodes[inode].contents.clone())
     }
 
-    /// Replaces a file's contents, durably: damage from outside.
+    /// Durably replaces a file, to simulate external damage.
     pub fn plant(&self, path: &Path, contents: &[u8]) {
         let mut state = self.state.lock();
         let id = state.next_inode;
@@ -287,8 +287,8 @@ impl State {
         self.inodes.retain(|inode, _| named.contains(inode));
     }
 
-    /// A renamed file has either its old name or its new one: a journalling file system writes both
-    /// ends of a rename at once.
+    /// A renamed file has either its old name or its new one: a journaling file system writes both
+    /// ends of a rename atomically.
     fn undo_half_renames(&mut self, durable_before: &BTreeMap<PathBuf, u64>) {
         let wanted: BTreeMap<u64, &PathBuf> = self
             .names
@@ -349,7 +349,8 @@ impl Inode {
     fn resize(&mut self, length: u64) {
         let old = self.contents.len() as u64;
         resize_zeroed(&mut self.contents, index(length));
-        // The sectors whose presence differs: a kept one brings its length along.
+        // Mark the added or removed sectors dirty: one that survives a crash also changes the
+        // length.
         self.dirty
             .extend(old.min(length) / SECTOR..old.max(length).div_ceil(SECTOR));
     }

@@ -1,11 +1,11 @@
-//! Moves a server's files aside, and may move others into their place. After a crash at any moment
-//! the next start completes the one or the other.
+//! Moves a server's files aside, and optionally moves new ones into their place. After a crash at
+//! any point, the next startup has either all the old files or the completed move.
 //!
-//! Files are only renamed into a new directory beside them, and never deleted. The identity is
-//! moved first, to `leaving.<folder>`, whose name says where the rest has to go. [`finish`] looks
-//! for it at each start and moves what is left. New files wait in the folder [`NEXT`] until they
-//! are complete. When all old files are moved, the name becomes `arriving.<folder>`, and the new
-//! files are moved in, their identity last.
+//! Files are renamed into a new subdirectory and never deleted. The identity file is moved first,
+//! to `leaving.<folder>`, whose name records the destination of the rest. [`finish`] checks for it
+//! at each startup and moves the remaining files. New files are staged in the directory [`NEXT`]
+//! until they are complete. Once all old files are moved, the name becomes `arriving.<folder>`, and
+//! the new files are moved in, their identity last.
 //!
 //! An older release that is started in between finds files without an identity, and refuses to
 //! start.
@@ -19,16 +19,16 @@ use super::file::Disk;
 use super::joining::JOINING_FILE;
 use super::{log, snapshots};
 
-/// Prefix of the folders for old files. Date and time follow.
+/// Prefix of the directories for old files. Date and time follow.
 pub(crate) const ASIDE: &str = "set-aside-";
-/// Folder for new files until they are complete.
+/// Staging directory for new files until they are complete.
 const NEXT: &str = "next.tmp";
 /// Prefix of the old identity while the old files are moved out.
 const LEAVING: &str = "leaving.";
 /// Prefix of the old identity while the new files are moved in.
 const ARRIVING: &str = "arriving.";
 
-/// The new place of the old files.
+/// The directories that the old files were moved to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetAside {
     /// Identity and snapshots.
@@ -45,8 +45,8 @@ struct Folders<'a> {
     log: &'a Path,
 }
 
-/// Moves all files of the server into new folders, named after the time. `myid`, the lock and
-/// foreign files stay. `None` if there is nothing to move.
+/// Moves all files of the server into new directories named after the time. `myid`, the lock and
+/// unrelated files stay. Returns `None` if there is nothing to move.
 pub(super) fn set_aside(
     disk: &dyn Disk,
     (data, log): (&Path, &Path),
@@ -66,8 +66,8 @@ pub(super) fn set_aside(
     Ok(Some(aside))
 }
 
-/// As [`set_aside`], and then moves in the files that `make` creates in the given folders. Nothing
-/// is changed before `make` has succeeded.
+/// Like [`set_aside`], and then moves in the files that `make` creates in the given directories.
+/// Nothing changes until `make` has succeeded.
 pub(super) fn replace(
     disk: &dyn Disk,
     (data, log): (&Path, &Path),
@@ -87,7 +87,7 @@ pub(super) fn replace(
     replaced
 }
 
-/// Completes what a crash has interrupted.
+/// Completes a move that a crash interrupted.
 pub(super) fn finish(disk: &dyn Disk, data: &Path, log: &Path) -> Result<(), StorageError> {
     let folders = Folders { disk, data, log };
     folders.finish()?;
@@ -137,8 +137,8 @@ impl Folders<'_> {
     fn finish(&self) -> Result<(), StorageError> {
         let names = self.list(self.data)?;
         let marked = |mark: &str| names.iter().find_map(|name| name.strip_prefix(mark));
-        // Either the new files are in place, or an older release was started in between and has
-        // begun new ones.
+        // An identity exists if the new files are in place, or if an older release was started in
+        // between and created its own.
         let is_taken = names.iter().any(|name| name == IDENTITY_FILE);
         if let Some(name) = marked(LEAVING) {
             let aside = self.aside(name);
@@ -232,7 +232,7 @@ impl Folders<'_> {
         }
     }
 
-    /// A name that is free in both directories, as two may be needed within a second.
+    /// Finds a name that is unused in both directories. Two moves may happen within a second.
     fn free_name(&self, wall_ms: i64) -> Result<String, StorageError> {
         let first = format!("{ASIDE}{}", utc(wall_ms));
         let mut name = first.clone();
@@ -280,9 +280,9 @@ impl Folders<'_> {
 }
 
 impl DataDir {
-    /// Moves all files of this server into new folders beside them, named after the time, where
-    /// nothing removes them. `myid`, the lock and foreign files stay. Afterwards the directories
-    /// count as new. `None` if they already did.
+    /// Moves all files of this server into new subdirectories named after the time, which are never
+    /// removed automatically. `myid`, the lock and unrelated files stay. Afterwards the directories
+    /// count as new. Returns `None` if they already did.
     ///
     /// # Errors
     ///
@@ -294,9 +294,9 @@ impl DataDir {
         Ok(aside)
     }
 
-    /// As [`DataDir::set_aside`], and then begins with the files that `make` creates. Nothing is
-    /// changed before `make` has succeeded. After that the next start has the new files, whatever
-    /// happens.
+    /// Like [`DataDir::set_aside`], and then moves in the files that `make` creates. Nothing
+    /// changes until `make` has succeeded. Once the move has begun, the next startup has the new
+    /// files even after a crash.
     pub(crate) fn replace(
         &mut self,
         wall_ms: i64,

@@ -1,4 +1,4 @@
-//! What the log writes: records, gathered in batches. One batch is one write and one sync.
+//! The log's on-disk format: records, grouped in batches. One batch is one write and one sync.
 //!
 //! All numbers little-endian. A batch starts at a multiple of 512 bytes and fills whole sectors:
 //!
@@ -9,12 +9,13 @@
 //! end mark u64, the last bytes of the last sector
 //! ```
 //!
-//! `sequence` counts batches without a gap over the whole log; `previous` is the header checksum of
-//! the batch before, so batches form a chain. Both checksums are CRC32C; the header's starts from
-//! ensemble and server id, the body's covers the masked bytes up to the end of the last sector.
-//! The mask is chosen so that every sector of a batch has at least two bits set: a sector of zeros
-//! inside a batch was never written, and no single flipped bit can make it look so. Likewise a zero in
-//! place of the end mark's last byte: the write ended before.
+//! `sequence` numbers the batches of the whole log without gaps; `previous` is the header checksum
+//! of the preceding batch, so batches form a chain. Both checksums are CRC32C. The header's is
+//! seeded with the ensemble and server ids; the body's covers the masked bytes up to the end of the
+//! last sector. The mask is chosen so that every sector of a batch has at least two bits set: an
+//! all-zero sector inside a batch was therefore never written, and a single flipped bit cannot
+//! produce one. Likewise, a zero in place of the end mark's last byte means that the write was
+//! incomplete.
 //!
 //! Record: `kind u8 | detail u8 | zero u16 | length u32 | body`. Unknown kinds are damage: a new
 //! kind is a new format version.
@@ -25,7 +26,7 @@ use bytes::Bytes;
 pub(crate) const SECTOR: usize = 512;
 /// Bytes before the first record of a batch.
 pub(crate) const BATCH_HEADER: usize = 64;
-/// Bytes that an entry takes in a batch beside its payload: record header, term, index.
+/// Bytes that an entry takes in a batch besides its payload: record header, term, index.
 pub(crate) const ENTRY_OVERHEAD: usize = RECORD_HEADER + 16;
 
 const RECORD_HEADER: usize = 8;
@@ -55,9 +56,9 @@ pub struct EntryId {
 pub struct LogEntry {
     /// Term and index.
     pub id: EntryId,
-    /// The kind of payload, for the caller.
+    /// The kind of payload. Opaque to the log.
     pub kind: u8,
-    /// The contents, for the caller.
+    /// The contents. Opaque to the log.
     pub payload: Bytes,
 }
 
@@ -241,7 +242,7 @@ impl BatchBuffer {
     }
 }
 
-/// The length on disk of a batch with so many bytes.
+/// The on-disk length of a batch of `length` bytes, including the end mark and padding.
 fn on_disk(length: usize) -> usize {
     (length + END_MARK.len()).next_multiple_of(SECTOR)
 }
@@ -263,7 +264,7 @@ fn choose_mask(bytes: &[u8], place: Place) -> u64 {
     mask
 }
 
-/// The next number that looks random: splitmix64.
+/// The next pseudorandom number (splitmix64).
 pub(crate) fn next_word(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -282,7 +283,7 @@ fn has_two_bits(sector: &[u8], mask: u64) -> bool {
     false
 }
 
-/// Both masks and unmasks. `bytes` is what is between a batch header and the end mark.
+/// Masks or unmasks the bytes between a batch header and the end mark.
 pub(crate) fn apply_mask(bytes: &mut [u8], mask: u64) {
     if mask == 0 {
         return;
@@ -293,7 +294,7 @@ pub(crate) fn apply_mask(bytes: &mut [u8], mask: u64) {
 }
 
 impl BatchHeader {
-    /// Reads a header; `None` if these bytes are none of this server's log.
+    /// Decodes a header. Returns `None` if the bytes are not a valid header of this server's log.
     pub(crate) fn decode(bytes: &[u8], seed: u32) -> Option<BatchHeader> {
         let bytes = bytes.get(..BATCH_HEADER)?;
         let checksum = u32_at(bytes, 60);
@@ -347,7 +348,7 @@ pub(crate) fn is_incomplete_header(sector: &[u8]) -> bool {
 
 /// Whether all bytes are zeros.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
-    // One comparison is fast even in debug builds, and a start reads the whole log.
+    // A slice comparison is fast even in debug builds, and recovery reads the whole log.
     const ZEROS: [u8; SECTOR] = [0; SECTOR];
     let mut sectors = bytes.chunks(SECTOR);
     sectors.all(|sector| *sector == ZEROS[..sector.len()])
@@ -467,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_back_as_they_were_pushed() {
+    fn records_round_trip() {
         let id = EntryId { term: 2, index: 5 };
         let vote = SavedVote {
             term: 4,
@@ -514,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_no_other_can_follow_is_no_record() {
+    fn records_with_the_maximum_index_are_rejected() {
         let id = EntryId {
             term: 2,
             index: u64::MAX,
@@ -541,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn no_sector_of_a_batch_can_be_taken_for_an_unwritten_one() {
+    fn every_sector_of_a_batch_has_at_least_two_bits_set() {
         // Zeros, a single bit in a sector, and constants that a one-byte mask could not avoid.
         let mut single_bit = vec![0; 4 * SECTOR];
         single_bit[1000] = 8;
@@ -568,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_another_server_or_with_a_flipped_bit_is_not_taken() {
+    fn foreign_and_bit_flipped_batches_are_rejected() {
         let mut buffer = BatchBuffer::default();
         buffer.clear();
         buffer.push_committed(EntryId { term: 1, index: 1 });

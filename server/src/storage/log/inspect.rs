@@ -1,8 +1,8 @@
-//! Reads a log without opening it, for tools that run while the server does not.
+//! Reads a log without opening it, for offline tools and backups.
 //!
-//! [`scan`] reads all segments record by record, past any damage, and reports all of it.
-//! [`outlook`] reports what a start would find and do, and `written` what a running server has written, both with
-//! the code of a start. None of them changes anything.
+//! [`scan`] reads all segments record by record, and reports damage without stopping at it.
+//! [`outlook`] reports what recovery would find and do, and `written` reports what a running server
+//! has written; both use the recovery code. All three are read-only.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -34,11 +34,11 @@ pub enum Item {
 /// A batch with valid checksums: one write and one sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The segment that it is in.
+    /// The segment that contains the batch.
     pub path: PathBuf,
-    /// Where it begins.
+    /// The batch's offset in the segment.
     pub offset: u64,
-    /// Its number in the log.
+    /// The batch's sequence number.
     pub sequence: u64,
     /// Bytes on disk.
     pub length: u64,
@@ -53,7 +53,7 @@ pub struct Batch {
 pub struct Scanned {
     /// The file.
     pub path: PathBuf,
-    /// Its length.
+    /// The file's length.
     pub length: u64,
     /// The number of valid batches.
     pub batches: u64,
@@ -111,22 +111,22 @@ pub fn scan(
     Ok(scanned)
 }
 
-/// The log as a start would find it.
+/// The log as recovery would find it.
 #[derive(Clone, Debug)]
 pub struct Outlook {
-    /// The first and last entry and so on.
+    /// The log's bounds, vote and commit position.
     pub state: LogState,
     /// All entries kept.
     pub entries: Vec<LogEntry>,
-    /// An incomplete write, which would be cut off.
+    /// A torn write, which recovery would discard.
     pub torn: Option<(PathBuf, Range<u64>)>,
     /// Segments without valid contents, which would be removed.
     pub useless: Vec<PathBuf>,
-    /// Whether the log was closed or idle before it ended.
+    /// Whether the log ends with a seal, which means that it was closed or idle.
     pub is_sealed: bool,
 }
 
-/// Reports what a start would find. `None`: there is no log.
+/// Reports what recovery would find. Returns `None` if there is no log.
 ///
 /// # Errors
 ///
@@ -146,7 +146,7 @@ pub fn outlook(
         .map(|(active, torn)| (active.path.clone(), torn));
     Ok(Some(Outlook {
         state: view.checkpoint(),
-        // None is on disk only, as memory is not bounded.
+        // The cache is unbounded, so it holds every entry.
         entries: view.plan(0, u64::MAX, usize::MAX).cached,
         torn,
         useless: recovered.useless().to_vec(),
@@ -157,13 +157,14 @@ pub fn outlook(
 /// A log up to its last whole batch.
 #[derive(Debug)]
 pub(crate) struct Written {
-    /// They are open, so that they stay readable when the server removes them. What follows `written` counts as zeros.
+    /// Held open so that they stay readable if the server removes them. Bytes after `written` count
+    /// as zeros.
     pub(crate) segments: Vec<Segment>,
     pub(crate) log: StoredLog,
 }
 
-/// The log of a server that may be running. What it writes or removes meanwhile may look like damage: that is gone
-/// when the log is read again.
+/// Reads the log of a server that may be running. Concurrent writes and removals may look like
+/// damage, which disappears on a retry.
 pub(crate) fn written(
     disk: &dyn Disk,
     folder: &Path,
@@ -179,7 +180,7 @@ pub(crate) fn written(
     Ok(Written { segments, log })
 }
 
-/// The first segment with contents, in a directory without an identity.
+/// Finds the first non-empty segment in a directory without an identity.
 ///
 /// # Errors
 ///
@@ -244,7 +245,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Returns the offset to go on at.
+    /// Returns the offset at which to continue.
     fn batch(
         &mut self,
         offset: usize,

@@ -1,12 +1,12 @@
 //! The write-ahead log: entries and votes, in one stream on one disk.
 //!
 //! Callers queue operations. One thread takes everything that is queued, writes it as one batch
-//! with one write and one sync, and then calls the completions in order. It does not wait for more:
-//! what arrives during a sync is the next batch. A few entries for a fast disk are written in the
-//! same way by the caller's thread, if that may block. Entries can be read as soon as they are queued.
-//! After a failed write or sync every call fails, nothing is retried, and the fatal hook is called
-//! once. Segments are prepared in advance, so that a full disk is noticed in time: see
-//! [`Log::space`]. Format: `segment`, `entry`. After a crash: `recovery`.
+//! with one write and one sync, and then calls the completions in order. There is no batching
+//! delay: operations that arrive during a sync form the next batch. On a fast disk, the caller's
+//! thread writes small batches itself if it is allowed to block. Entries are readable as soon as
+//! they are queued. After a failed write or sync, every call fails, nothing is retried, and the
+//! fatal hook is called once. Segments are preallocated so that a full disk is detected early: see
+//! [`Log::space`]. See `segment` and `entry` for the format, and `recovery` for crash recovery.
 
 mod contents;
 mod entry;
@@ -55,42 +55,44 @@ use signal::Signal;
 pub use stored::StoredLog;
 use view::{Run, View};
 
-/// Of a log whose server has no data. Most often those are somewhere else.
+/// Error text for a log without an identity file. The usual cause is a wrong or unmounted
+/// `dataDir`.
 pub(crate) const DATA_GONE: &str = "this log segment holds data, but dataDir has no identity file; if dataDir is on a separate directory or \
      volume, mount it and configure the same path as before (dataDir; in a container ZOO_DATA_DIR, default /data)";
-/// Of a server that has data, and whose log is not where it should be. Most often it is somewhere else.
+/// Error text for a server that has data but no log. The usual cause is a wrong or unmounted
+/// `dataLogDir`.
 pub(crate) const LOG_GONE: &str = "this server has data, but its log is not in this directory; if the log is on a separate directory or \
      volume, mount it and configure the same path as before (dataLogDir; in a container ZOO_DATA_LOG_DIR, \
      default /datalog)";
 
-/// Fits 32 bits easily. Client requests are far smaller.
+/// Maximum payload size of an entry. Fits easily in 32 bits; client requests are far smaller.
 pub const ENTRY_BYTES_MAX: usize = 256 << 20;
 
 /// Called once, from any thread, when the log has failed. The server must exit.
 pub type FatalHook = Arc<dyn Fn(&StorageError) + Send + Sync>;
 
-/// Sizes and times.
+/// Size limits and timings of the log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// Length of a segment. Longer ones waste less at their ends, shorter ones free space sooner.
     pub segment_bytes: u64,
-    /// Most bytes in a batch, so that the first callers do not wait for the last of a long queue.
+    /// Maximum batch size, so that the first callers in a long queue do not wait for the last.
     pub batch_bytes_max: usize,
-    /// Callers wait while more bytes are queued.
+    /// Backpressure threshold: callers wait while this many bytes are queued.
     pub queue_bytes_max: usize,
-    /// Most bytes of durable entries to keep in memory for a follower that lags.
+    /// Maximum bytes of durable entries to cache for a lagging follower.
     pub cache_bytes_max: usize,
     /// With less space than this in the current segment and no next one, [`Log::space`] reports
     /// `false`.
     pub reserve_bytes: u64,
-    /// Pause before another attempt to make a segment on a full disk.
+    /// Delay between attempts to allocate a segment on a full disk.
     pub space_retry: Duration,
     /// Idle time after which the log seals itself: see `recovery`.
     pub seal_after: Duration,
-    /// Most bytes of the disk to keep back for when it is full: see `reserve`. Never more than a
-    /// segment.
+    /// Maximum disk space to reserve for use when the disk is full, capped at one segment: see
+    /// `reserve`.
     pub kept_back_max: u64,
-    /// How often to look whether the files are still there.
+    /// How often to check that the files still exist.
     pub look_interval: Duration,
 }
 
@@ -115,8 +117,8 @@ pub trait Completion: Send + 'static {
     /// Receives the outcome.
     fn complete(self: Box<Self>, result: Result<(), StorageError>);
 
-    /// Whether success covers everything before as well. Then only the last of several in a row is
-    /// called.
+    /// Returns true if success implies that all earlier operations succeeded too. Of several
+    /// consecutive watermarks, only the last is called.
     fn is_watermark(&self) -> bool {
         false
     }
@@ -144,7 +146,7 @@ pub struct LogState {
 /// Statistics of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStats {
-    /// Batches made durable since the start.
+    /// Batches made durable since startup.
     pub batches: u64,
     /// The bytes of these batches on disk.
     pub bytes: u64,
@@ -154,15 +156,15 @@ pub struct LogStats {
     pub busy_max: Duration,
     /// Bytes queued or being written.
     pub queued_bytes: usize,
-    /// How long the current batch has been under way, unless it waits for room. A long time means a
-    /// stuck disk.
+    /// How long the current batch has been in flight, unless it is waiting for disk space. A large
+    /// value indicates a stuck disk.
     pub writing_for: Option<Duration>,
-    /// What was free when last looked at, on the disk of the log or that of the snapshots, whichever
-    /// has less. `None` if that is unknown.
+    /// Free bytes at the last check on the log's disk or the snapshots' disk, whichever has less.
+    /// `None` if unknown.
     pub disk_free: Option<u64>,
-    /// The times of the syncs alone.
+    /// Sync latencies, excluding the writes.
     pub syncs: Times,
-    /// How many entries the batches had that had any.
+    /// Entries per batch, excluding batches without entries.
     pub entries: Summary,
 }
 
@@ -193,7 +195,7 @@ struct Shared {
     work: Signal,
     /// Wakes the preparer, for jobs.
     chores: Signal,
-    /// Wakes callers that wait for room in the queue.
+    /// Wakes callers that wait for capacity in the queue.
     room: Notify,
     space: watch::Sender<bool>,
     /// See [`Log::space_changes`].
@@ -210,7 +212,7 @@ impl std::fmt::Debug for Shared {
     }
 }
 
-/// One lock for all of it, never held across a disk operation.
+/// Mutable state under a single lock, which is never held across a disk operation.
 #[derive(Default)]
 struct Inner {
     view: View,
@@ -233,17 +235,17 @@ struct Inner {
     starved: bool,
     /// Whether the writer's thread sleeps until it is woken.
     resting: bool,
-    /// The writer, while its thread waits for work. Who takes it writes in that thread's place.
+    /// The writer, while its thread is idle. Another thread may take it to write a batch inline.
     idle_writer: Option<Box<writer::Writer>>,
-    /// Whether a serving thread is about to take it.
+    /// Whether a serving thread is about to take `idle_writer`.
     is_writer_claimed: bool,
-    /// The error for lack of space, while the next segment cannot be made.
+    /// Why the next segment cannot be allocated: no disk space or no file descriptors.
     full: Option<StorageError>,
-    /// What is kept back on the disk.
+    /// The reserved disk space.
     reserve: Reserve,
-    /// Whether a write waits until the disk has room.
+    /// Whether a write is waiting for disk space.
     lacks_room: bool,
-    /// Other files that have to stay where they are, with their paths.
+    /// Other files that must remain at their paths.
     watched: Vec<(PathBuf, Arc<dyn File>)>,
     /// Written bytes in the current segment.
     used: u64,
@@ -251,19 +253,19 @@ struct Inner {
     remaining: u64,
     stats: LogStats,
     writing_since: Option<Instant>,
-    /// The times of the last two syncs.
+    /// The durations of the last two syncs.
     recent_syncs: [Duration; 2],
     failed: Option<StorageError>,
     stop: Option<Stop>,
-    /// Whether all was written and sealed before the writer ended.
+    /// Whether everything was written and sealed before the writer exited.
     closed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
-    /// Write what is queued, seal, end.
+    /// Write the queued operations, seal the log and exit.
     Close,
-    /// End.
+    /// Exit without writing the queued operations.
     Abandon,
 }
 
@@ -286,8 +288,8 @@ enum Operation {
 }
 
 impl Log {
-    /// Queues entries, which must follow the last one without a gap. They can be read at once;
-    /// `done` is called when they are durable. Not bounded: see [`Log::wait_for_room`].
+    /// Queues entries, which must follow the last one without a gap. They are readable immediately;
+    /// `done` is called when they are durable. Applies no backpressure: see [`Log::wait_for_room`].
     pub fn append(
         &self,
         entries: impl IntoIterator<Item = LogEntry>,
@@ -364,7 +366,7 @@ impl Log {
         })
     }
 
-    /// Drops the entries after `last`: at once for readers, and on disk in order with other
+    /// Drops the entries after `last`: immediately for readers, and on disk in order with other
     /// operations.
     pub fn truncate_after(&self, last: Option<EntryId>) -> Result<(), StorageError> {
         self.queue(|inner| {
@@ -377,8 +379,8 @@ impl Log {
         })
     }
 
-    /// Drops the entries up to `upto`: at once for readers. Their segments are removed when that is
-    /// durable.
+    /// Drops the entries up to `upto`, immediately for readers. Their segments are removed once the
+    /// purge is durable.
     pub fn purge(&self, upto: EntryId) -> Result<(), StorageError> {
         self.queue(|inner| {
             if inner.view.purge(upto) {
@@ -388,15 +390,15 @@ impl Log {
         })
     }
 
-    /// Notes the last committed entry. This hint is written with the next batch or seal, and costs
-    /// no sync.
+    /// Records the last committed entry. This hint is written with the next batch or seal, and
+    /// costs no sync.
     pub fn save_committed(&self, committed: Option<EntryId>) -> Result<(), StorageError> {
         let mut inner = self.shared.inner.lock();
         inner.check_alive()?;
         inner.view.committed = committed;
         let nothing_is_due = inner.resting;
         drop(inner);
-        // This follows each batch, so a writer that checks again by itself is not woken.
+        // This is called after every batch, so avoid waking a writer that will wake up anyway.
         if nothing_is_due {
             self.shared.work.wake();
         }
@@ -412,15 +414,15 @@ impl Log {
         Ok(())
     }
 
-    /// The first and last entry and so on, including queued operations.
+    /// The log's bounds, vote and commit position, including queued operations.
     pub fn state(&self) -> LogState {
         self.shared.inner.lock().view.checkpoint()
     }
 
-    /// Statistics.
+    /// Returns the current statistics.
     pub fn stats(&self) -> LogStats {
         let inner = self.shared.inner.lock();
-        // That is no fault of the disk, and no new start would help.
+        // Waiting for disk space is not a stuck disk, and a restart would not help.
         let waits_for_room = inner.lacks_room || inner.starved && inner.full.is_some();
         let writing_since = inner.writing_since.filter(|_| !waits_for_room);
         LogStats {
@@ -436,12 +438,12 @@ impl Log {
         previous.min(last)
     }
 
-    /// The id of the entry at `index`, also of the last purged one.
+    /// The id of the entry at `index`, which may be the last purged entry.
     pub fn id_at(&self, index: u64) -> Option<EntryId> {
         self.shared.inner.lock().view.id_at(index)
     }
 
-    /// Whether the log has this entry, on disk.
+    /// Returns true if the log contains this entry and it is durable.
     pub fn is_durable(&self, id: EntryId) -> bool {
         self.shared.inner.lock().view.is_durable(id)
     }
@@ -451,7 +453,7 @@ impl Log {
         self.shared.inner.lock().view.term_ends().collect()
     }
 
-    /// Notes that entries below `index` were applied, so that they may leave memory.
+    /// Records that entries below `index` were applied, so that they can be evicted from the cache.
     pub fn note_applied(&self, index: u64) {
         let mut inner = self.shared.inner.lock();
         inner.view.set_applied_next(index);
@@ -470,8 +472,8 @@ impl Log {
         drop(inner);
     }
 
-    /// Finds entries of `start..end`: at least one, and about `bytes_max` bytes. The result stays
-    /// valid whatever happens to the log.
+    /// Selects entries of `start..end`: at least one, and about `bytes_max` bytes. The result stays
+    /// valid across later changes to the log.
     pub fn find(&self, start: u64, end: u64, bytes_max: usize) -> Selection {
         let inner = self.shared.inner.lock();
         let plan = inner.view.plan(start, end, bytes_max);
@@ -538,7 +540,7 @@ impl Log {
         inner.files.range(..needed).count() as u64 * self.segment_bytes()
     }
 
-    /// Gives back what is kept back on the disk, if that is full. Returns whether there was any.
+    /// Releases the reserved disk space if the disk is full. Returns true if any was released.
     pub fn give_back(&self) -> bool {
         let lacks_space =
             |inner: &Inner| inner.full.as_ref().is_some_and(StorageError::is_no_space);
@@ -546,18 +548,18 @@ impl Log {
         is_full && self.shared.give_back()
     }
 
-    /// Has the log end, too, if this file is no longer at its path.
+    /// Makes the log fail if `file` is no longer at `path`.
     pub(crate) fn watch(&self, path: PathBuf, file: Arc<dyn File>) {
         self.shared.inner.lock().watched.push((path, file));
     }
 
-    /// Writes what is queued, seals the log and ends its threads. Blocks.
+    /// Writes the queued operations, seals the log and stops its threads. Blocks.
     pub fn close(&self) -> Result<(), StorageError> {
         self.end(Stop::Close);
         self.outcome()
     }
 
-    /// As [`Log::close`], without blocking.
+    /// Like [`Log::close`], without blocking.
     pub async fn finish(self: Arc<Self>) -> Result<(), StorageError> {
         let workers = match &mut *self.workers.lock() {
             Workers::Threads(_) => None,
@@ -599,7 +601,7 @@ impl Log {
         let Workers::Threads(threads) = &mut *self.workers.lock() else {
             return;
         };
-        // The writer ends first, and with it the preparer.
+        // The writer exits first, which stops the preparer.
         for thread in threads.drain(..) {
             if thread.join().is_err() {
                 tracing::error!("a log thread panicked");
@@ -625,7 +627,7 @@ impl Inner {
 }
 
 impl Shared {
-    /// Records the first failure and ends the log. Returns that failure.
+    /// Records the first failure and stops the log. Returns that failure.
     fn fail(&self, error: StorageError) -> StorageError {
         let first = {
             let mut inner = self.inner.lock();
@@ -648,7 +650,7 @@ impl Shared {
         self.chores.wake();
     }
 
-    /// Gives back what is kept back on the disk. Returns whether there was any.
+    /// Releases the reserved disk space. Returns true if any was released.
     fn give_back(&self) -> bool {
         let file = {
             let mut inner = self.inner.lock();
@@ -656,7 +658,7 @@ impl Shared {
             self.publish_space(&inner);
             file
         };
-        // The preparer keeps some back again once there is room.
+        // The preparer refills the reserve once there is free space.
         self.chores.wake();
         file.is_some_and(|file| self.release(&*file))
     }

@@ -1,11 +1,11 @@
-//! The worker that makes the next segment and removes purged ones, so that the writer waits for
+//! The worker that allocates the next segment and removes purged ones, so that the writer waits for
 //! neither.
 //!
-//! A full disk is no failure here, as nothing depends on the next segment yet. Another attempt
-//! follows after a while and after each removal. Any other failure ends the log.
+//! A full disk is not fatal here, because nothing depends on the next segment yet. Allocation is
+//! retried periodically and after each removal. Any other failure stops the log.
 //!
-//! When there is nothing else to do, it keeps some room back on the disk (`reserve`), looks whether
-//! the files are still there (`presence`), and whether the disk will be full soon.
+//! When idle, the worker reserves disk space (`reserve`), checks that the files still exist
+//! (`presence`), and forecasts whether the disk will be full soon.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,8 +23,8 @@ use super::{Inner, Shared, Stop};
 /// and in pieces of at least this size. Such a piece takes the disk less than a millisecond, and
 /// delays few of the log's own syncs.
 const PIECE: u64 = 256 << 10;
-/// How long to wait until the current segment has filled by enough for a piece. Then one is zeroed
-/// anyway, so that 64 MiB are ready within half a minute on an idle server.
+/// How long to wait for the current segment to fill enough to warrant a piece. After that, a piece
+/// is zeroed anyway, so that 64 MiB are ready within half a minute on an idle server.
 const PIECE_PATIENCE: Duration = Duration::from_millis(100);
 /// The pause between two checks grows from the minimum to the maximum while little is written. Under load, the minimum sets
 /// the size of the pieces, and the log's next sync waits for a whole piece.
@@ -32,8 +32,8 @@ const PIECE_PAUSE_MIN: Duration = Duration::from_millis(3);
 const PIECE_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 impl Shared {
-    /// Returns up to where to zero the next segment now: it has `length` bytes, of which `zeroed`
-    /// are done. `None` if nobody will need it.
+    /// Waits until the next piece is due, and returns the offset up to which to zero the next
+    /// segment. `zeroed` of its `length` bytes are done. Returns `None` if the log is stopping.
     async fn pace(&self, zeroed: u64, length: u64) -> Option<u64> {
         let mut waited = Duration::ZERO;
         loop {
@@ -46,13 +46,13 @@ impl Shared {
                 if inner.stop.is_some() || inner.failed.is_some() {
                     return None;
                 }
-                // In proportion, if the next segment is longer than the current one.
+                // Scale up if the next segment is longer than the current one.
                 let current = (inner.used + inner.remaining).max(1);
                 inner.used.saturating_mul(length.div_ceil(current))
             };
             let target = used.saturating_mul(2).min(length);
             let is_enough = target >= zeroed.saturating_add(PIECE).min(length);
-            // Not at the first check, so that the log has the disk to itself between two pieces.
+            // Always pause once, so that the log has the disk to itself between two pieces.
             if is_enough && !waited.is_zero() {
                 return Some(target);
             }
@@ -66,10 +66,10 @@ impl Shared {
     }
 }
 
-/// The writer's jobs for the preparer, which ends with the writer.
+/// A job from the writer for the preparer, which exits when the writer does.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Make this segment, and replace a spare one with the same sequence.
+    /// Allocate this segment, replacing any spare with the same sequence.
     Prepare { sequence: u64, length: u64 },
     /// Remove these segments, the lowest sequence first, so that a crash leaves no gap.
     Remove(Vec<u64>),
@@ -77,12 +77,12 @@ pub(crate) enum Job {
 
 pub(crate) struct Preparer {
     shared: Arc<Shared>,
-    /// The segment that is needed and could not be made yet.
+    /// The sequence and length of the segment that still has to be allocated.
     wanted: Option<(u64, u64)>,
-    /// Whether there is more room to be kept back.
+    /// Whether the reserve may need to grow.
     keeps_more: bool,
     looked: Option<Instant>,
-    /// A file that was not at its path at the last look.
+    /// A file that was not at its path at the last check.
     lost: Option<PathBuf>,
     forecasts: BTreeMap<PathBuf, Forecast>,
 }
@@ -119,7 +119,8 @@ impl Preparer {
         }
     }
 
-    /// The next job. `Some(None)` means that there has been none for a while, and `None` is the end.
+    /// Waits for the next job. Returns `Some(None)` on a timeout, and `None` once the writer has
+    /// exited.
     async fn next_job(&self) -> Option<Option<Job>> {
         let shared = &self.shared;
         let mut timed_out = false;
@@ -179,7 +180,7 @@ impl Preparer {
         self.looked = Some(now);
         self.shared.check_writable()?;
         let lost = self.shared.find_lost();
-        // Twice, as a file may be on its way from one name to another.
+        // Fail only on the second check in a row, because a rename may be in progress.
         if let (Some(_), Some(path)) = (&self.lost, &lost) {
             return Err(StorageError::Gone { path: path.clone() });
         }
@@ -202,12 +203,12 @@ impl Preparer {
         }
         self.shared.inner.lock().stats.disk_free = least;
         self.shared.space_changes.send_replace(());
-        // There may be more to keep back by now.
+        // Free space may have grown enough for a larger reserve.
         self.keeps_more = true;
         Ok(())
     }
 
-    /// Keeps a little more room back on the disk, if that has enough.
+    /// Grows the reserve by one piece if the disk has enough free space.
     fn keep_back(&mut self) -> Result<(), StorageError> {
         let shared = &self.shared;
         self.keeps_more = false;
@@ -236,7 +237,7 @@ impl Preparer {
                 self.keeps_more = true;
                 Ok(())
             }
-            // A quota may leave less than the disk has.
+            // A quota may allow less than the disk's free space.
             Err(error) if error.is_no_space() || error.is_out_of_descriptors() => Ok(()),
             Err(error) => Err(error),
         }
@@ -262,7 +263,7 @@ impl Preparer {
             }
             Err(StorageError::Closed) => return Ok(()),
             Err(error) if error.is_no_space() || error.is_out_of_descriptors() => {
-                // What follows from that is said by those who serve clients.
+                // The code that serves clients logs the consequences for them.
                 match (&inner.full, error.is_no_space()) {
                     (None, true) => {
                         tracing::warn!(%error, "no disk space for the next log segment");
@@ -270,7 +271,7 @@ impl Preparer {
                     (None, false) => tracing::warn!(%error, "cannot prepare the next log segment"),
                     (Some(_), _) => {}
                 }
-                // A disk stays full until a segment has been made.
+                // The disk counts as full until a segment has been allocated.
                 if error.is_no_space() || inner.full.is_none() {
                     inner.full = Some(error);
                 }
@@ -284,7 +285,8 @@ impl Preparer {
         Ok(())
     }
 
-    /// Whether the disk has room for a segment beside what was given back: that is for others.
+    /// Returns true if a segment fits without using the released reserve, which is for other
+    /// writes.
     fn may_take(&self, length: u64) -> bool {
         let shared = &self.shared;
         let room = shared.disk.room(&shared.folder);
@@ -307,7 +309,7 @@ impl Preparer {
                 return Err(StorageError::Closed);
             };
             segment_file.zero(&*shared.disk, to)?;
-            // This may take half a minute.
+            // Zeroing may take half a minute, so keep up the periodic checks.
             self.look_from_time_to_time()?;
         }
         segment_file.finish(&*shared.disk)

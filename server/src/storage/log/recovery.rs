@@ -1,28 +1,28 @@
-//! Reading the log back at start, and telling a torn write from damage.
+//! Log recovery at startup: replays the segments and distinguishes torn writes from damage.
 //!
-//! What is known: a segment is zeroed, and that is durable, before it gets its name. A batch is
-//! written only after the sync of the batch before it returned. No sector of a batch is all zeros.
-//! So, with `B` the first batch in the chain that is not there or not whole:
+//! Recovery relies on three invariants. A segment is durably zeroed before it gets its name. A
+//! batch is written only after the sync of the previous batch has returned. No sector of a batch is
+//! all zeros. Let `B` be the first batch in the chain that is missing or incomplete:
 //!
-//! - A later batch exists (a header with a higher sequence number): `B` was durable once, and may
-//!   have been acknowledged. Damage: refuse.
-//! - `B`'s header holds, and some sector of `B` or its last byte is all zeros: the write was cut short
-//!   and never acknowledged. Torn: cut it off.
-//! - `B`'s header holds, every sector has something, and the checksum fails: every sector was
-//!   written and one has changed since. Damage: refuse.
-//! - Where `B` would begin is all zeros: nothing was written, or a torn write missed its first
-//!   sector. Cut off what follows, if anything does.
-//! - There, all is zeros from the end of the header's place on: the write ended within the header.
-//!   Torn.
-//! - Anything else is there: sectors are written whole. Damage: refuse.
+//! - A later batch exists (a header with a higher sequence number): `B` was once durable and may
+//!   have been acknowledged. This is damage, and recovery fails.
+//! - `B`'s header is valid, and a sector of `B` or its last byte is zero: the write was torn and
+//!   never acknowledged. `B` is discarded.
+//! - `B`'s header is valid, no sector is zero, and the checksum fails: every sector was written and
+//!   one has changed since. This is damage.
+//! - `B`'s first sector is zero: nothing was written, or a torn write missed that sector. Any data
+//!   after it is discarded.
+//! - `B`'s first sector is zero from the end of the header on: the write was torn within the
+//!   header. `B` is discarded.
+//! - Anything else is damage, because sectors are written atomically.
 //!
-//! What this cannot see: the disk loses a whole sector of the very last batch, back to zeros, after
-//! having called it durable. That is why the log, once idle, seals itself with an empty batch, and
-//! does so when it is closed: from then on the first rule holds for all that was acknowledged.
+//! One fault is undetectable: the disk reverts a whole sector of the last batch to zeros after
+//! reporting it durable. The log therefore seals itself with an empty batch when it is idle or
+//! closed. From then on, the first rule covers everything that was acknowledged.
 //!
-//! [`read`] changes nothing. [`Recovered::repair`] zeroes what was torn, and writes the last batch
-//! once more: should its sync have failed, the page cache may show what the disk does not hold
-//! (Rebello et al., ATC 2020). No earlier batch can be in that doubt.
+//! [`read`] changes nothing. [`Recovered::repair`] zeroes the torn write and rewrites the last
+//! batch: if its sync failed, the page cache may show data that the disk does not hold (Rebello et
+//! al., ATC 2020). Earlier batches cannot be affected.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -90,7 +90,7 @@ struct Stop {
 }
 
 enum Found {
-    /// Zeros up to this offset, and something else after it.
+    /// Zeros up to `upto`, then other data until `end`. `upto` is `None` if there are only zeros.
     Zeros { upto: Option<u64>, end: u64 },
     /// A valid header with an invalid body, and the bytes that it covers.
     BadBody {
@@ -124,8 +124,9 @@ struct Rest {
 
 const OUT_OF_TURN: &str = "a batch is not contiguous with the previous batch";
 
-/// Reads all segments in `folder`. `None` if there is no batch at all. The newest entries, about `cache_bytes_max` bytes
-/// of them, stay in memory; to read those before them once more costs a start less than memory for all.
+/// Reads all segments in `folder`. Returns `None` if there is no batch at all. About
+/// `cache_bytes_max` bytes of the newest entries stay in memory; rereading the older ones at
+/// startup is cheaper than allocating memory for all of them.
 pub(crate) fn read(
     disk: &dyn Disk,
     folder: &Path,
@@ -137,8 +138,8 @@ pub(crate) fn read(
         let path = folder.join(segment::name(sequence));
         found.push(segment::open(disk, path, sequence, identity)?);
     }
-    // The log follows the last gap. Segments before it were left by a crash during a purge, or
-    // others are missing, which `missing_upto` tells.
+    // The log starts after the last gap. Either a crash during a purge left the segments before it,
+    // or segments are missing, which `missing_upto` detects.
     let gap = found
         .windows(2)
         .rposition(|pair| pair[0].sequence + 1 != pair[1].sequence);
@@ -189,7 +190,8 @@ pub(crate) fn read(
     }))
 }
 
-/// Whether a segment is empty, as [`Log::create`](super::Log::create) leaves it, or a spare one.
+/// Returns true if a segment is empty: a spare, or as [`Log::create`](super::Log::create) leaves
+/// it.
 pub(crate) fn holds_nothing(
     disk: &dyn Disk,
     path: &Path,
@@ -456,8 +458,8 @@ impl Walk {
     ) -> StorageError {
         let before = self.stop.as_ref().map(|stop| &stop.found);
         match (before, found) {
-            // The segment before ends well, and this one does not begin with the next batch. A
-            // valid later batch proves that the next one was there.
+            // The previous segment ends cleanly, and this one does not begin with the next batch. A
+            // valid later batch proves that the next one existed.
             (None, _)
             | (
                 Some(Found::Zeros { upto: None, .. }),
@@ -478,7 +480,7 @@ impl Walk {
         }
     }
 
-    /// Judges the end of the chain. Returns the range to zero in the last segment.
+    /// Classifies the end of the chain. Returns the range to zero in the last segment.
     fn check_stop(&self, last_segment: u64) -> Result<Option<Range<u64>>, StorageError> {
         let Some(stop) = &self.stop else {
             return Ok(None);

@@ -1,13 +1,13 @@
-//! Room that is kept back on the disk of the log, for when that is full.
+//! Space reserved on the log's disk, for use when the disk is full.
 //!
-//! A file system that copies on write (btrfs, ZFS) takes new blocks for every write, also into a
-//! segment that was zeroed in advance. On a full disk such a log could not take another vote. So a
-//! file of its own holds some room; it is emptied when a write finds none, or a snapshot by which
-//! the log could be cut, and fills again once the disk has that much to spare. Its contents do not
-//! compress, and differ between servers, so that the room is really taken.
+//! A copy-on-write file system (btrfs, ZFS) allocates new blocks for every write, even into a
+//! pre-zeroed segment. On a full disk, the log could not even record a vote. A dedicated file
+//! therefore reserves some space. It is emptied when there is no space for a log write, or for a
+//! snapshot that would allow a purge, and refilled once the disk has that much to spare. Its
+//! contents are incompressible and differ between servers, so that the space is really allocated.
 //!
-//! The name is that of an unfinished snapshot. All tools skip such files, and a server of the first
-//! releases removes this one from its `dataDir` when it starts.
+//! The file is named like an unfinished snapshot. All tools skip such files, and the earliest
+//! releases remove this one from `dataDir` at startup.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use super::entry::next_word;
 use super::segment::remove_if_there;
 
 pub(crate) const RESERVE_FILE: &str = "snapshot-reserve.snap.tmp";
-/// On a small disk it is at most one part in so many of what is free.
+/// The reserve takes at most `1 / SHARE` of the free space, which matters on small disks.
 const SHARE: u64 = 16;
-/// Most bytes to write at a time, so that the log's own syncs are not delayed.
+/// Maximum bytes per write, so that the log's own syncs are not delayed.
 const PIECE: u64 = 256 << 10;
 
-/// The file and what it holds.
+/// The reserve file and its size.
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
     file: Option<Arc<dyn File>>,
     length: u64,
-    /// What it held when it was taken away, until the disk has as much to spare.
+    /// The size of the reserve when it was released, until the disk has that much to spare again.
     given_back: Option<u64>,
 }
 
 impl Reserve {
-    /// Takes over the file of an earlier run.
+    /// Adopts the reserve file of an earlier run, if any.
     pub(crate) fn find(disk: &dyn Disk, folder: &Path) -> Reserve {
         let file = disk.open(&folder.join(RESERVE_FILE)).ok();
         let length = file.as_ref().and_then(|file| file.length().ok());
@@ -44,22 +44,23 @@ impl Reserve {
         }
     }
 
-    /// Whether the room was needed, and the disk has not had as much since.
+    /// Returns true if the reserve was released and the disk has not regained that much space
+    /// since.
     pub(crate) fn is_given_back(&self) -> bool {
         self.given_back.is_some()
     }
 
-    /// Takes the room away, for [`empty`]. `None` if there is none.
+    /// Marks the reserve as released, and returns its file, if any, for [`empty`].
     pub(crate) fn take(&mut self) -> Option<Arc<dyn File>> {
         let held = std::mem::take(&mut self.length);
         self.given_back = Some(self.given_back.unwrap_or_default().max(held));
         self.file.take()
     }
 
-    /// Notes that the disk has `free` bytes, of which `wanted` are needed elsewhere. Returns whether
-    /// those may be taken.
+    /// Returns true if `wanted` of the disk's `free` bytes may be allocated, and if so clears the
+    /// released state.
     pub(crate) fn allows(&mut self, wanted: u64, free: u64) -> bool {
-        // What was given back is free at first, and is not to be taken for new room.
+        // The released bytes show up as free at first, and must not be mistaken for new space.
         let missing = self.given_back.map(|held| 2 * held.max(PIECE) + wanted);
         let allows = missing.is_none_or(|missing| free >= missing);
         if allows {
@@ -68,7 +69,7 @@ impl Reserve {
         allows
     }
 
-    /// How much to add, if it is to grow, with `free` bytes on the disk.
+    /// The next piece to add, if the reserve should grow with `free` bytes on the disk.
     pub(crate) fn next_piece(&self, bytes_max: u64, free: u64) -> Option<Piece> {
         let length = PIECE.min(bytes_max.saturating_sub(self.length));
         let is_due = length > 0 && !self.is_given_back();
@@ -80,7 +81,8 @@ impl Reserve {
         })
     }
 
-    /// Notes that a piece was written. Returns the file, for [`empty`], if the space was released in the meantime.
+    /// Records that a piece was written. Returns the file, for [`empty`], if the space was released
+    /// in the meantime.
     #[must_use]
     pub(crate) fn add(&mut self, file: Arc<dyn File>, piece: &Piece) -> Option<Arc<dyn File>> {
         if self.is_given_back() {
@@ -92,10 +94,10 @@ impl Reserve {
     }
 }
 
-/// Gives the room of the file to others.
+/// Frees the file's disk space and removes the file.
 pub(crate) fn empty(disk: &dyn Disk, folder: &Path, file: &dyn File) -> Result<(), StorageError> {
     let path = folder.join(RESERVE_FILE);
-    // Without its name it would keep its blocks for as long as it is open.
+    // An unlinked file keeps its blocks for as long as it is open, so truncate it first.
     file.set_length(0)
         .map_err(StorageError::during("empty", &path))?;
     remove_if_there(disk, &path)
@@ -110,7 +112,7 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// Writes and syncs it: what is only in the page cache has no room on the disk yet.
+    /// Writes and syncs the piece. Data that is only in the page cache occupies no disk space yet.
     pub(crate) fn write(
         &self,
         disk: &dyn Disk,
@@ -124,7 +126,7 @@ impl Piece {
                 remove_if_there(disk, &path)?;
                 let file = disk.create(&path);
                 let file = file.map_err(StorageError::during("create", &path))?;
-                // A start after a power cut may need it.
+                // Startup after a power cut may need the reserve.
                 disk.sync_folder(folder)
                     .map_err(StorageError::during("sync", folder))?;
                 file
@@ -138,11 +140,11 @@ impl Piece {
     }
 }
 
-/// Bytes that no file system can store in less room, and that it finds in no other file.
+/// Generates bytes that a file system can neither compress nor deduplicate.
 fn noise(seed: u32, offset: u64, length: u64) -> Vec<u8> {
     let mut state = u64::from(seed) << 32 ^ offset;
     let length = usize::try_from(length).unwrap_or(0);
-    // A plain loop, because every start runs it over megabytes, also in unoptimized builds.
+    // A plain loop, because every startup runs it over megabytes, even in unoptimized builds.
     let mut bytes = vec![0; length.next_multiple_of(8)];
     for word in bytes.as_chunks_mut().0 {
         *word = next_word(&mut state).to_le_bytes();

@@ -1,4 +1,4 @@
-//! The log on a disk in memory, with every kind of fault.
+//! Tests of the log on an in-memory disk, with fault injection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,7 +27,7 @@ fn segment_path(sequence: u64) -> PathBuf {
     folder().join(segment::name(sequence))
 }
 
-/// Small, and without automatic seals, so that a test knows when something is written.
+/// Small limits and no automatic seals, so that a test controls when writes happen.
 fn small() -> LogOptions {
     LogOptions {
         segment_bytes: 8 << 10,
@@ -42,7 +42,7 @@ fn small() -> LogOptions {
     }
 }
 
-/// Short enough to try every byte of a segment.
+/// Segments short enough to test every byte offset.
 fn short() -> LogOptions {
     LogOptions {
         segment_bytes: 6 << 10,
@@ -50,7 +50,7 @@ fn short() -> LogOptions {
     }
 }
 
-/// Seals whatever it has as soon as nothing more comes.
+/// Seals the log as soon as it is idle.
 fn sealing() -> LogOptions {
     LogOptions {
         seal_after: Duration::ZERO,
@@ -83,14 +83,14 @@ fn open(disk: &MemoryDisk) -> Log {
     try_open(disk, &small()).unwrap()
 }
 
-/// A new log.
+/// Creates and opens a new log.
 fn start(options: &LogOptions) -> (MemoryDisk, Log) {
     let disk = new_disk(options);
     let log = try_open(&disk, options).unwrap();
     (disk, log)
 }
 
-/// The log after a power cut that has lost whatever was not synced.
+/// Reopens the log after a power cut that loses all unsynced data.
 fn after_a_power_cut(disk: &MemoryDisk) -> Log {
     open(&disk.crash(|| false))
 }
@@ -119,7 +119,7 @@ fn waiter() -> (Box<dyn Completion>, mpsc::Receiver<Outcome>) {
     )
 }
 
-/// Fails if a completion never comes.
+/// Panics if the completion is never called.
 fn wait(receive: &mpsc::Receiver<Outcome>) -> Outcome {
     receive
         .recv_timeout(Duration::from_secs(20))
@@ -132,7 +132,7 @@ fn append(log: &Log, entries: impl IntoIterator<Item = LogEntry>) -> Outcome {
     wait(&receive)
 }
 
-/// Appends so many entries of this length, each by itself.
+/// Appends `count` entries of `length` bytes, each in its own batch.
 fn append_each(log: &Log, count: u64, length: usize) {
     for index in 0..count {
         append(log, [entry(1, index, length)]).unwrap();
@@ -175,7 +175,7 @@ fn wait_until(log: &Log, what: impl Fn(&Inner) -> bool) {
     }
 }
 
-/// Waits for what no signal tells of.
+/// Polls a condition that has no signal.
 fn wait_for(is_so: impl Fn() -> bool) {
     let start = Instant::now();
     while !is_so() {
@@ -184,7 +184,7 @@ fn wait_for(is_so: impl Fn() -> bool) {
     }
 }
 
-/// Whether another process would find all of it sealed, and this noted as committed.
+/// Returns true if recovery would find the log sealed, with `committed` as the commit position.
 fn is_sealed(disk: &MemoryDisk, committed: EntryId) -> bool {
     let disk = MemoryDisk::from_image(&disk.image());
     let recovered = recovery::read(&disk, folder(), IDENTITY, usize::MAX)
@@ -193,7 +193,7 @@ fn is_sealed(disk: &MemoryDisk, committed: EntryId) -> bool {
     recovered.sealed && recovered.view.committed == Some(committed)
 }
 
-/// What comes of it, unless that takes longer than this.
+/// Runs `future`, and returns `None` if it takes longer than `limit`.
 fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_time().build().unwrap();
@@ -201,7 +201,7 @@ fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
 }
 
 #[test]
-fn a_start_and_a_tool_find_all_of_a_log_that_is_longer_than_what_stays_in_memory() {
+fn recovery_and_inspection_read_a_log_larger_than_the_cache() {
     let options = small();
     let (disk, log) = start(&options);
     let length = 1 << 10;
@@ -219,7 +219,7 @@ fn a_start_and_a_tool_find_all_of_a_log_that_is_longer_than_what_stays_in_memory
     assert_eq!(all(&log), written);
 }
 
-/// An unsealed log with several batches in one segment. Also returns its entries and the segment.
+/// Returns the disk of an unsealed log with several batches in one segment, and its entries.
 fn several_batches(options: &LogOptions) -> (MemoryDisk, Vec<LogEntry>) {
     let (disk, log) = start(options);
     wait_for_spare(&log);
@@ -236,7 +236,7 @@ fn several_batches(options: &LogOptions) -> (MemoryDisk, Vec<LogEntry>) {
     (disk, entries)
 }
 
-/// Opens the log with another first segment. Checks that a refusal changes nothing.
+/// Opens the log with `bytes` as its first segment. Checks that a failed open changes nothing.
 fn open_damaged(
     image: &BTreeMap<PathBuf, Vec<u8>>,
     bytes: &[u8],
@@ -255,7 +255,7 @@ fn open_damaged(
 }
 
 #[test]
-fn what_was_appended_is_there_after_a_close_a_kill_and_a_power_cut() {
+fn appended_entries_survive_close_kill_and_power_cut() {
     let mut disk = new_disk(&small());
     let mut expected = Vec::new();
     for round in 0..9_u64 {
@@ -289,7 +289,7 @@ fn what_was_appended_is_there_after_a_close_a_kill_and_a_power_cut() {
 }
 
 #[test]
-fn a_log_cut_at_any_byte_is_refused_and_left_alone() {
+fn a_segment_truncated_at_any_byte_is_rejected_and_not_modified() {
     let options = short();
     let (disk, entries) = several_batches(&options);
     let image = disk.image();
@@ -304,7 +304,7 @@ fn a_log_cut_at_any_byte_is_refused_and_left_alone() {
 }
 
 #[test]
-fn no_flipped_bit_loses_an_acknowledged_entry_in_silence() {
+fn a_flipped_bit_never_silently_loses_an_acknowledged_entry() {
     let options = short();
     let (disk, entries) = several_batches(&options);
     let image = disk.image();
@@ -314,7 +314,7 @@ fn no_flipped_bit_loses_an_acknowledged_entry_in_silence() {
         .rposition(|sector| sector.iter().any(|byte| *byte != 0));
     let used = (used.unwrap() + 1) * SECTOR;
     assert!(used < whole.len(), "some of the segment is unused");
-    // One or two bits of each byte: `quorate-proof bit-flips` tests all.
+    // One bit of each byte: `quorate-proof bit-flips` tests all bits.
     for byte in 0..whole.len() {
         let mut flipped = whole.clone();
         flipped[byte] ^= 1 << (byte % 8);
@@ -364,7 +364,7 @@ fn a_zeroed_sector_is_damage_anywhere_but_in_an_unsealed_last_batch() {
     }
 }
 
-/// Checks that the log can be continued after `expected`, whatever else is there.
+/// Checks that the log recovers exactly `expected`, and that a further append is durable.
 fn goes_on_after(disk: &MemoryDisk, mut expected: Vec<LogEntry>, what: &str) {
     let log = open(disk);
     assert_eq!(all(&log), expected, "{what}");
@@ -376,7 +376,7 @@ fn goes_on_after(disk: &MemoryDisk, mut expected: Vec<LogEntry>, what: &str) {
 }
 
 #[test]
-fn a_torn_write_is_cut_off_and_the_log_goes_on_over_it() {
+fn a_torn_write_is_truncated_and_overwritten() {
     let (disk, entries) = several_batches(&small());
     let next = entry(2, 5, 1200);
     let batch = batch_at_end(&entries, next.clone());
@@ -399,7 +399,7 @@ fn a_torn_write_is_cut_off_and_the_log_goes_on_over_it() {
         expected.extend((kept == 7).then(|| next.clone()));
         goes_on_after(&disk, expected, &format!("sectors {kept:b}"));
     }
-    // After a kill during the write any beginning of it may be there.
+    // After a kill during the write, any prefix of the batch may be on disk.
     for length in 0..batch.len() {
         let disk = with(&|position| position < length);
         goes_on_after(&disk, entries.clone(), &format!("{length} bytes"));
@@ -428,7 +428,7 @@ fn last_batch_end(bytes: &[u8]) -> usize {
 }
 
 #[test]
-fn a_missing_segment_is_noticed() {
+fn a_missing_segment_is_detected() {
     let (disk, log) = start(&small());
     append_each(&log, 60, 500);
     log.close().unwrap();
@@ -455,7 +455,7 @@ fn a_missing_segment_is_noticed() {
 }
 
 #[test]
-fn a_segment_under_a_wrong_name_of_another_server_or_a_later_format_is_refused() {
+fn misnamed_foreign_and_newer_format_segments_are_rejected() {
     let (disk, _) = several_batches(&small());
     let image = disk.image();
 
@@ -500,7 +500,7 @@ fn a_segment_under_a_wrong_name_of_another_server_or_a_later_format_is_refused()
 }
 
 #[test]
-fn a_failed_sync_kills_the_log_is_told_once_and_never_retried() {
+fn a_failed_sync_is_fatal_reported_once_and_never_retried() {
     let (disk, entries) = several_batches(&small());
     let told = Arc::new(AtomicUsize::new(0));
     let hook: FatalHook = {
@@ -527,7 +527,7 @@ fn a_failed_sync_kills_the_log_is_told_once_and_never_retried() {
     drop(log);
     assert_eq!((disk.syncs(), told.load(Ordering::SeqCst)), (syncs, 1));
 
-    // The page cache still has the batch. Once a new process has shown it, it must stay.
+    // The page cache still has the batch. Once a new process has exposed it, it must be durable.
     let log = open(&disk);
     let shown = all(&log);
     assert_eq!(shown[..5], entries);
@@ -557,7 +557,7 @@ fn a_write_that_cannot_be_completed_kills_the_log() {
             0 => disk.set_write_bytes_max(Some(0)),
             1 => disk.fail_write(1, io::ErrorKind::ReadOnlyFilesystem),
             _ => {
-                // Half of it, and then nothing more.
+                // A partial write followed by a failure.
                 disk.set_write_bytes_max(Some(600));
                 disk.fail_write(2, io::ErrorKind::Other);
             }
@@ -571,10 +571,10 @@ fn a_write_that_cannot_be_completed_kills_the_log() {
 }
 
 #[test]
-fn a_write_that_finds_no_room_waits_for_it_and_loses_nothing() {
+fn a_write_waits_for_disk_space_and_loses_nothing() {
     let (disk, log) = start(&small());
     wait_for_spare(&log);
-    // Half of it, and then no more for a moment.
+    // A partial write followed by a transient lack of space.
     disk.set_write_bytes_max(Some(600));
     disk.fail_write(2, io::ErrorKind::StorageFull);
     append(&log, [entry(1, 0, 900)]).unwrap();
@@ -586,7 +586,7 @@ fn a_write_that_finds_no_room_waits_for_it_and_loses_nothing() {
 }
 
 #[test]
-fn a_full_disk_that_copies_on_write_has_room_kept_back_and_keeps_some_again() {
+fn a_full_copy_on_write_disk_releases_the_reserve_and_refills_it_later() {
     let options = LogOptions {
         kept_back_max: 4 << 10,
         ..small()
@@ -611,7 +611,7 @@ fn a_full_disk_that_copies_on_write_has_room_kept_back_and_keeps_some_again() {
     wait_for(|| kept_back(&disk) == 4 << 10);
     drop(log);
 
-    // A start has to write before it can read.
+    // Recovery must write before the log can be read.
     let disk = disk.crash(|| false);
     disk.copy_on_write();
     disk.set_capacity(Some(disk.used()));
@@ -620,9 +620,9 @@ fn a_full_disk_that_copies_on_write_has_room_kept_back_and_keeps_some_again() {
     assert_eq!(kept_back(&disk), 0);
 }
 
-/// Whoever writes to a deleted file is told that all is well.
+/// Writes to a deleted file succeed, so the log needs a separate check.
 #[test]
-fn a_log_whose_files_are_no_longer_at_their_paths_ends() {
+fn the_log_fails_if_a_segment_is_removed_renamed_or_replaced() {
     let options = LogOptions {
         look_interval: Duration::from_millis(1),
         ..small()
@@ -644,7 +644,7 @@ fn a_log_whose_files_are_no_longer_at_their_paths_ends() {
 }
 
 #[test]
-fn a_full_disk_is_said_before_anything_is_lost_and_passes() {
+fn a_full_disk_is_reported_early_and_writes_resume_once_space_is_free() {
     let disk = new_disk(&small());
     disk.set_capacity(Some(disk.used() + 2000));
     let log = open(&disk);
@@ -660,12 +660,12 @@ fn a_full_disk_is_said_before_anything_is_lost_and_passes() {
         log.shared.inner.lock().remaining >= 3 << 10,
         "there is a reserve left"
     );
-    // Writes that were accepted before that fit.
+    // Writes that were already accepted still fit.
     for _ in 0..3 {
         append(&log, [entry(1, index, 400)]).unwrap();
         index += 1;
     }
-    // Beyond that nothing is acknowledged and nothing fails.
+    // Further writes block: they are neither acknowledged nor failed.
     let (done, receive) = waiter();
     let more: Vec<LogEntry> = (index..index + 10)
         .map(|index| entry(1, index, 400))
@@ -682,7 +682,7 @@ fn a_full_disk_is_said_before_anything_is_lost_and_passes() {
 }
 
 #[test]
-fn a_log_that_is_closed_on_a_full_disk_says_so_and_has_all_that_it_acknowledged() {
+fn closing_on_a_full_disk_fails_but_keeps_acknowledged_entries() {
     let disk = new_disk(&small());
     disk.set_capacity(Some(disk.used() + 2000));
     let log = open(&disk);
@@ -700,7 +700,7 @@ fn a_log_that_is_closed_on_a_full_disk_says_so_and_has_all_that_it_acknowledged(
 }
 
 #[test]
-fn purging_frees_segments_only_when_it_is_durable_and_survives() {
+fn purge_frees_segments_only_once_durable_and_survives_a_power_cut() {
     let (disk, log) = start(&small());
     append_each(&log, 100, 400);
     // The next sync must be the writer's and not that of a new segment.
@@ -733,10 +733,10 @@ fn purging_frees_segments_only_when_it_is_durable_and_survives() {
     assert_eq!(log.id_at(88), None);
 }
 
-/// Without folder syncs a segment's name would be lost, with everything acknowledged in it. This
-/// test shows that the disk in memory notices that.
+/// Without directory syncs, a segment's name is lost together with its acknowledged entries. This
+/// test verifies that the in-memory disk models that loss.
 #[test]
-fn a_disk_that_forgets_names_is_noticed() {
+fn the_memory_disk_loses_segments_without_directory_syncs() {
     let disk = new_disk(&small());
     disk.ignore_folder_syncs();
     let log = open(&disk);
@@ -746,7 +746,7 @@ fn a_disk_that_forgets_names_is_noticed() {
 }
 
 #[test]
-fn a_failing_folder_sync_kills_the_log_before_anything_depends_on_it() {
+fn a_failed_directory_sync_kills_the_log_without_losing_acknowledged_entries() {
     let disk = new_disk(&small());
     disk.fail_folder_syncs(true);
     let log = open(&disk);
@@ -811,7 +811,7 @@ fn a_log_of_format_1_can_be_read() {
 }
 
 #[test]
-fn entries_must_follow_each_other() {
+fn append_rejects_an_index_gap() {
     let (_, log) = start(&small());
     append(&log, [entry(1, 0, 1)]).unwrap();
     let gap = log.append([entry(1, 2, 1)], waiter().0);
@@ -827,7 +827,7 @@ fn entries_must_follow_each_other() {
 }
 
 #[test]
-fn an_entry_longer_than_a_segment_gets_one_made_to_measure() {
+fn an_entry_longer_than_a_segment_gets_a_larger_segment() {
     let (disk, log) = start(&small());
     let long = entry(1, 1, 50_000);
     append(&log, [entry(1, 0, 10), long.clone(), entry(1, 2, 10)]).unwrap();
@@ -838,7 +838,7 @@ fn an_entry_longer_than_a_segment_gets_one_made_to_measure() {
 }
 
 #[test]
-fn an_idle_log_seals_itself_and_notes_what_is_committed() {
+fn an_idle_log_seals_itself_and_records_the_commit_position() {
     let (disk, log) = start(&sealing());
     append(&log, [entry(1, 0, 10), entry(1, 1, 10)]).unwrap();
     log.save_committed(Some(id(1, 1))).unwrap();
@@ -847,7 +847,7 @@ fn an_idle_log_seals_itself_and_notes_what_is_committed() {
 }
 
 #[test]
-fn a_log_comes_to_rest_when_it_is_told_that_nothing_is_committed() {
+fn the_writer_goes_idle_after_the_commit_position_is_cleared() {
     let (disk, log) = start(&sealing());
     append(&log, [entry(1, 0, 10)]).unwrap();
     log.save_committed(Some(id(1, 0))).unwrap();
@@ -858,9 +858,9 @@ fn a_log_comes_to_rest_when_it_is_told_that_nothing_is_committed() {
     log.close().unwrap();
 }
 
-/// The writer is not woken for each note, but for one that would otherwise stay unwritten.
+/// `save_committed` wakes the writer only if the commit position would otherwise stay unwritten.
 #[test]
-fn what_is_committed_when_all_is_sealed_is_noted_as_well() {
+fn a_commit_position_saved_after_the_seal_is_written() {
     let (disk, log) = start(&sealing());
     append(&log, [entry(1, 0, 10)]).unwrap();
     wait_for(|| log.shared.inner.lock().resting);
@@ -869,7 +869,7 @@ fn what_is_committed_when_all_is_sealed_is_noted_as_well() {
 }
 
 #[test]
-fn an_idle_log_keeps_only_those_entries_in_memory_that_are_yet_to_be_applied() {
+fn an_idle_log_caches_only_unapplied_entries() {
     let (_, log) = start(&sealing());
     let entries = [0, 1, 2].map(|index| entry(1, index, 10));
     append(&log, entries.clone()).unwrap();
@@ -883,11 +883,11 @@ fn an_idle_log_keeps_only_those_entries_in_memory_that_are_yet_to_be_applied() {
 }
 
 #[test]
-fn what_is_committed_is_never_beyond_the_recovered_log() {
+fn the_recovered_commit_position_never_exceeds_the_log() {
     let (disk, log) = start(&small());
     wait_for_spare(&log);
     append(&log, [entry(1, 0, 10)]).unwrap();
-    // The other servers' disks had it first.
+    // The entry became durable on the peers first.
     log.save_committed(Some(id(1, 7))).unwrap();
     append(&log, [entry(1, 1, 10)]).unwrap();
     drop(log);
@@ -895,7 +895,7 @@ fn what_is_committed_is_never_beyond_the_recovered_log() {
 }
 
 #[test]
-fn what_another_leader_puts_in_the_place_of_lost_entries_is_not_taken_for_committed() {
+fn entries_that_replace_lost_ones_are_not_recovered_as_committed() {
     let (disk, log) = start(&small());
     append(&log, [entry(1, 0, 10)]).unwrap();
     log.save_committed(Some(id(1, 7))).unwrap();
@@ -908,9 +908,9 @@ fn what_another_leader_puts_in_the_place_of_lost_entries_is_not_taken_for_commit
 }
 
 #[test]
-fn entries_that_are_about_to_be_truncated_are_not_noted_as_committed() {
+fn entries_awaiting_truncation_are_not_recorded_as_committed() {
     let (disk, log) = start(&small());
-    // The writer stands still after each of two batches.
+    // The writer pauses after each of the first two batches.
     let ((stands, has_stopped), (go_on, may_go_on)) = (mpsc::channel(), mpsc::channel());
     let may_go_on = Arc::new(Mutex::new(may_go_on));
     let stopping = || -> Box<dyn Completion> {
@@ -1002,9 +1002,10 @@ enum Step {
         new_term: bool,
     },
     Vote,
-    /// Drops so many entries at the end.
+    /// Drops N entries at the end.
     Truncate(u64),
-    /// Drops so many at the beginning, or more than there are, as after a received snapshot.
+    /// Drops N entries at the beginning. N may exceed the log's length, as after a received
+    /// snapshot.
     Purge(u64),
     Commit,
     /// Waits for all operations.
@@ -1029,13 +1030,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..40)
 }
 
-/// Runs steps, and knows the contents that each would leave if it were the last to reach the disk.
+/// Runs steps, and tracks the contents that each would leave if it were the last to reach the disk.
 struct Trial {
     disk: MemoryDisk,
     options: LogOptions,
     log: Log,
     term: u64,
-    /// The contents after each change that may be durable. The oldest is certain to be.
+    /// The contents after each change that may be durable. The oldest change is known to be
+    /// durable.
     possible: Vec<Model>,
     waiting: Vec<(usize, mpsc::Receiver<Outcome>)>,
     changes: usize,
@@ -1150,7 +1152,7 @@ impl Trial {
             Step::Close => {
                 self.log.close()?;
                 self.restart()?;
-                // After a proper end only one is possible.
+                // After a clean close, only one state is possible.
                 assert_eq!(self.possible.len(), 1);
             }
             Step::Kill => {
@@ -1161,7 +1163,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Opens the log again. It must have possible contents.
+    /// Reopens the log and checks that its contents match one of the possible models.
     fn restart(&mut self) -> Outcome {
         self.learn();
         let closed = self.log.shared.inner.lock().closed;
@@ -1195,7 +1197,7 @@ proptest! {
     /// The power is cut at any change of the disk, and any part of the unsynced data is kept. The
     /// log then has the effect of some prefix of the calls, which includes all that were completed.
     #[test]
-    fn a_power_cut_at_any_moment_leaves_all_that_was_acknowledged_in_order(
+    fn a_power_cut_at_any_point_preserves_acknowledged_operations_in_order(
         steps in steps(),
         cuts in prop::collection::vec((0..60_u64, any::<u64>()), 1..6),
         no_cache in any::<bool>(),
@@ -1237,7 +1239,7 @@ proptest! {
 }
 
 #[test]
-fn a_batch_number_that_no_other_can_follow_is_damage() {
+fn the_maximum_batch_sequence_is_reported_as_damage() {
     let options = small();
     let disk = new_disk(&options);
     let mut batch = BatchBuffer::default();
@@ -1288,7 +1290,7 @@ fn entries_leave_memory_once_the_applier_and_all_readers_have_them() {
     );
 }
 
-/// Appends from a serving thread, one entry after the other, until one of them is written by such a thread.
+/// Appends single entries from a serving thread until one is written inline by such a thread.
 /// Returns the next index.
 fn append_until_one_is_written_here(runtime: &tokio::runtime::Runtime, log: &Arc<Log>) -> u64 {
     for index in 0..10_000 {
@@ -1310,7 +1312,7 @@ fn append_until_one_is_written_here(runtime: &tokio::runtime::Runtime, log: &Arc
 }
 
 #[test]
-fn what_a_serving_thread_writes_is_durable_and_sealed_like_all_else() {
+fn inline_writes_by_a_serving_thread_are_durable_and_sealed() {
     let runtime = threads::builder(2).build().unwrap();
     let (disk, log) = start(&LogOptions {
         seal_after: Duration::from_millis(50),

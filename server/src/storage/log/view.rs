@@ -1,4 +1,4 @@
-//! The log's contents as readers see them, including what is only queued for the disk.
+//! The log's contents as readers see them, including operations that are not durable yet.
 //!
 //! Plain data under the log's one lock. The newest entries are in memory (`cache`, without a gap up
 //! to the last one), and `runs` has the places of older ones on disk. An entry leaves memory only
@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, VecDeque};
 use super::super::StorageError;
 use super::entry::{Checkpoint, ENTRY_OVERHEAD, EntryId, LogEntry, SavedVote};
 
-/// Most bytes of consecutive batches to read together. Merging them saves memory when there are
-/// many small writes.
+/// Maximum size of a run of consecutive batches, which are read together. Merging batches saves
+/// memory when there are many small writes.
 const RUN_BYTES_MAX: u64 = 64 << 10;
 /// If the applier lags behind, entries stay in memory up to this multiple of the cache's bound.
 /// Beyond that it reads from disk.
 const LAG_FACTOR: usize = 4;
-/// So much stays in memory although nobody has asked for it: a new leader begins with its last entries. Little, as
-/// memory that is used again soon is still in the processor's cache.
+/// Bytes that stay cached even if no reader needs them, because a new leader starts with its last
+/// entries. Kept small, because memory that is reused soon is still in the CPU cache.
 const TAIL_BYTES: usize = 128 << 10;
 
 /// Entries `first..=last` are in the batches at `offset..offset + length` of a segment.
@@ -40,17 +40,17 @@ pub(crate) struct View {
     runs: VecDeque<Run>,
     cache: VecDeque<LogEntry>,
     cache_bytes: usize,
-    /// The most that the cache may hold for lack of memory, even if the applier lags.
+    /// The cache limit imposed by available memory. Applies even if the applier lags.
     pub(crate) affordable_bytes: Option<usize>,
     /// Entries below this index are durable.
     durable_next: u64,
     /// Entries below this index were given to the applier.
     applied_next: u64,
-    /// The first index that each [`Reader`](super::Reader) will ask for next, by its number.
+    /// The next index that each [`Reader`](super::Reader) will request, by reader number.
     pub(crate) readers: BTreeMap<u64, u64>,
 }
 
-/// The places of a range of entries.
+/// The locations of a range of entries.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     /// To be read first, and only `first..=last` of each.
@@ -127,7 +127,7 @@ impl View {
         (next_index(self.purged)..=next_index(self.last)).contains(&next_index(keep))
     }
 
-    /// Whether the last entry is not before the purged ones.
+    /// Returns true if the log does not end before the purge point.
     pub(crate) fn is_possible(&self) -> bool {
         next_index(self.purged) <= next_index(self.last)
     }
@@ -192,7 +192,7 @@ impl View {
         true
     }
 
-    /// Notes where a durable batch has its entries. `limit` is the next index after the lowest
+    /// Records where a durable batch has its entries. `limit` is the next index after the lowest
     /// truncation that is still queued.
     pub(crate) fn add_run(&mut self, mut run: Run, limit: u64, may_merge: bool) {
         run.first = run.first.max(next_index(self.purged));
@@ -231,7 +231,7 @@ impl View {
         self.runs.get(at).map(|run| run.segment)
     }
 
-    /// Notes how far the applier has read.
+    /// Records how far the applier has read.
     pub(crate) fn set_applied_next(&mut self, index: u64) {
         self.applied_next = self.applied_next.max(index);
     }
@@ -255,7 +255,8 @@ impl View {
         }
     }
 
-    /// Takes the entries out of memory that the disk, the applier and all readers have, but for the last few.
+    /// Evicts entries that are durable and were consumed by the applier and all readers, except for
+    /// a short tail.
     pub(crate) fn forget_read(&mut self) -> Vec<LogEntry> {
         let readers = self.readers.values().copied();
         let next = readers.fold(self.durable_next.min(self.applied_next), u64::min);
@@ -269,8 +270,8 @@ impl View {
         forgotten
     }
 
-    /// Keeps only the newest entries in memory, about `bytes_max` bytes of them. For a log that is read back: all
-    /// of it is on disk.
+    /// Keeps about `bytes_max` bytes of the newest entries in memory. Only for recovery, when every
+    /// entry is on disk.
     pub(crate) fn keep_newest(&mut self, bytes_max: usize) {
         while self.cache_bytes > bytes_max
             && let Some(entry) = self.cache.pop_front()
@@ -279,8 +280,8 @@ impl View {
         }
     }
 
-    /// Takes the entries out of memory that are on disk and were given to the applier. The caller frees
-    /// them outside the lock.
+    /// Evicts all entries that are durable and were given to the applier. The caller frees them
+    /// outside the lock.
     pub(crate) fn release(&mut self) -> VecDeque<LogEntry> {
         let next = self.durable_next.min(self.applied_next);
         let needed_from = self.cache.partition_point(|entry| entry.id.index < next);
@@ -308,7 +309,7 @@ impl View {
         Some(EntryId { term: *term, index })
     }
 
-    /// Whether this entry is here, and on disk.
+    /// Returns true if the log contains this entry and it is durable.
     pub(crate) fn is_durable(&self, id: EntryId) -> bool {
         id.index < self.durable_next && self.id_at(id.index) == Some(id)
     }

@@ -1,8 +1,8 @@
 //! The writing worker: it writes a batch, syncs, calls completions, and repeats.
 //!
 //! A batch is written only after the sync of the previous one has returned, which recovery relies
-//! on. Nothing is retried, but for a write that finds no room on the disk. Completions are called in
-//! the order of their operations.
+//! on. Only a write that fails for lack of disk space is retried. Completions are called in the
+//! order of their operations.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -24,8 +24,9 @@ use super::signal::{Signal, run_on_this_thread};
 use super::view::{Run, View};
 use super::{Completion, ENTRY_OVERHEAD, Inner, Operation, Queue, Shared, Stop, free_after};
 
-/// A batch of so many entries and bytes is worth no change of thread, if the one before it took the disk no longer than
-/// this. With more under way, the next requests are taken in while the disk syncs.
+/// A batch within these entry and byte limits is not worth a thread switch if the previous batch
+/// took at most `BRIEF`. Larger batches go to the writer's thread, so that new requests are read
+/// while the disk syncs.
 const BRIEF_ENTRIES_MAX: usize = 8;
 const BRIEF_BYTES_MAX: usize = 64 << 10;
 const BRIEF: Duration = Duration::from_millis(1);
@@ -86,7 +87,7 @@ impl Position {
     }
 }
 
-/// Creates a log that holds only a seal, by which an empty log differs from a lost one.
+/// Creates a log that holds only a seal, which distinguishes an empty log from a lost one.
 pub(crate) fn create(
     disk: &dyn Disk,
     folder: &Path,
@@ -118,8 +119,8 @@ pub(crate) fn create(
     segment.file.sync_data().map_err(failed("sync"))
 }
 
-/// Refuses a log without an identity that has contents. An interrupted first start leaves at most
-/// one segment with one batch.
+/// Fails if a directory without an identity has a non-empty log, and removes empty segments. An
+/// interrupted first startup leaves at most one segment with one batch.
 pub(super) fn refuse_existing(disk: &dyn Disk, folder: &Path) -> Result<(), StorageError> {
     let names = disk
         .list(folder)
@@ -156,7 +157,7 @@ enum Work {
     /// Write the queue that it has taken.
     Queue,
     Seal,
-    /// Free these entries, and its own buffers.
+    /// Free these entries and the writer's buffers.
     Release(VecDeque<LogEntry>),
     End(End),
 }
@@ -183,7 +184,7 @@ enum End {
 }
 
 impl Inner {
-    /// Whether the writer is idle, and what is queued would keep it for a moment only.
+    /// Returns true if the writer is idle and the queued operations would be quick to write.
     pub(super) fn is_brief(&self) -> bool {
         let writer = self.idle_writer.as_ref();
         writer.is_some_and(|writer| writer.was_brief)
@@ -194,8 +195,8 @@ impl Inner {
 }
 
 impl Shared {
-    /// Waits to be woken, for at most `patience`, and lends the writer meanwhile. Returns it, and whether that time has
-    /// passed without a batch.
+    /// Waits for a wakeup, for at most `patience`, and lets other threads borrow the writer
+    /// meanwhile. Returns the writer, and whether the wait timed out with no batch written.
     fn idle<'a>(
         &'a self,
         mut inner: MutexGuard<'_, Inner>,
@@ -203,7 +204,8 @@ impl Shared {
         patience: Option<Duration>,
     ) -> impl Future<Output = (Box<Writer>, bool)> + Send + use<'a> {
         let sequence = writer.position.sequence;
-        // A task that is killed must take the writer with it, which holds all this.
+        // A simulated task keeps the writer, so that killing the task drops it. Stored in `inner`,
+        // the writer would keep the shared state alive through a reference cycle.
         let kept = match self.work {
             Signal::Thread(_) => inner.idle_writer.replace(writer),
             Signal::Task(_) => Some(writer),
@@ -229,7 +231,8 @@ impl Shared {
         }
     }
 
-    /// Writes what is queued on this thread, or has the writer's own do it if that is no longer brief.
+    /// Writes the queue on this thread, or wakes the writer's thread if the work is no longer
+    /// brief.
     pub(super) fn write_here(&self) {
         let mut inner = self.inner.lock();
         inner.is_writer_claimed = false;
@@ -238,7 +241,7 @@ impl Shared {
             std::mem::swap(&mut writer.queue, &mut inner.queue);
             MutexGuard::unlocked(&mut inner, || {
                 run_on_this_thread(async {
-                    // The writer's thread finds out why, and tells all who wait.
+                    // The writer's thread sees the failure and fails all waiting operations.
                     if let Err(End::Failed(error)) = writer.work(Work::Queue).await {
                         self.fail(error);
                     }
@@ -246,14 +249,14 @@ impl Shared {
             });
             inner.idle_writer = Some(writer);
         }
-        // A thread that rests would not seal.
+        // A thread that sleeps without a timeout would never seal the log.
         if inner.resting || !inner.queue.operations.is_empty() || inner.check_alive().is_err() {
             self.work.wake();
         }
     }
 
-    /// Returns when a write that has failed with `error` is worth another attempt, as the disk was
-    /// full. Any other failure is final.
+    /// Waits until a write that failed for lack of disk space is worth retrying. Any other `error`
+    /// is final.
     async fn make_room(&self, error: StorageError) -> Result<(), End> {
         if !error.is_no_space() {
             return Err(End::Failed(error));
@@ -270,7 +273,7 @@ impl Shared {
             match (&inner.failed, inner.stop) {
                 (Some(error), _) => return Err(End::Failed(error.clone())),
                 (None, Some(Stop::Abandon)) => return Err(End::Abandoned),
-                // Space may never come, and this write was not acknowledged.
+                // Space may never become free, and this write was not acknowledged.
                 (None, Some(Stop::Close)) => return Err(End::Failed(error)),
                 (None, None) => self.work.wait(inner, Some(self.options.space_retry)),
             }
@@ -329,7 +332,7 @@ impl Writer {
         writer.fail_all(&error);
     }
 
-    /// What there is to do, or how long to wait for something.
+    /// Returns the next work, or how long to wait for some.
     fn next_work(
         &mut self,
         inner: &mut Inner,
@@ -338,7 +341,7 @@ impl Writer {
         let Checkpoint {
             committed, last, ..
         } = self.position.state;
-        // That nothing is committed cannot be written.
+        // The format has no record for an empty commit position.
         let is_noted = so_far(inner.view.committed, last).is_none_or(|now| Some(now) == committed);
         let all_said = self.position.sealed && is_noted;
         ControlFlow::Continue(match (&inner.failed, inner.stop) {
@@ -352,7 +355,7 @@ impl Writer {
             (None, Some(Stop::Close)) => Work::Seal,
             _ if nothing_came && !all_said => Work::Seal,
             _ if !all_said => return ControlFlow::Break(Some(self.shared.options.seal_after)),
-            // What a burst has left behind would stay for as long as nobody writes.
+            // Free the memory left by a burst, which would otherwise stay until the next write.
             _ => match inner.view.release() {
                 released if released.is_empty() => return ControlFlow::Break(None),
                 released => {
@@ -477,7 +480,8 @@ impl Writer {
         let committed = {
             let mut inner = self.shared.inner.lock();
             inner.writing_since = Some(started);
-            // Before a truncation, or the purge for a snapshot, this log may have other entries than the committed ones.
+            // While a truncation or a snapshot's purge is pending, the entries on disk may differ
+            // from the committed ones.
             match inner.truncations.len() > self.current.truncations
                 || inner.purges > self.current.purges
             {
@@ -510,7 +514,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns how many bytes there were, and how long their sync took.
+    /// Writes and syncs the batch. Returns its length and the duration of the sync.
     async fn write(&mut self, seal: bool) -> Result<(u64, Duration), End> {
         let Position {
             segment,
@@ -526,7 +530,7 @@ impl Writer {
             previous: *previous,
         };
         let (bytes, checksum) = self.batch.finish(place, seal);
-        // A write that found no room has left nothing that a sync would lose: it is done again.
+        // Retrying after a lack of space is safe: unlike a failed sync, it has dropped no data.
         while let Err(error) = write_all_at(&*segment.file, bytes, *offset) {
             let error = StorageError::io("write", &segment.path, error);
             self.shared.make_room(error).await?;
@@ -545,7 +549,7 @@ impl Writer {
         Ok((bytes.len() as u64, sync_started.elapsed()))
     }
 
-    /// Shows readers the batch on disk, evicts entries and calls the completions.
+    /// Makes the durable batch visible to readers, evicts entries and calls the completions.
     fn publish(&mut self, offset: u64, length: u64, busy: Duration, sync: Duration) {
         let mut evicted = Vec::new();
         self.was_brief = busy <= BRIEF && self.current.entries <= BRIEF_ENTRIES_MAX as u64;
@@ -592,7 +596,7 @@ impl Writer {
         shared.room.notify_waiters();
     }
 
-    /// Has segments removed that are no longer needed, once the purge is durable.
+    /// Schedules the removal of purged segments once the purge is durable.
     fn remove_purged(&self, inner: &mut MutexGuard<'_, Inner>) {
         if self.current.purges == 0 || inner.purges > 0 || !inner.truncations.is_empty() {
             return;
@@ -634,7 +638,7 @@ impl Writer {
                 if inner.stop == Some(Stop::Abandon) {
                     return Err(End::Abandoned);
                 }
-                // Space may never come, and these writes were not acknowledged.
+                // Space may never become free, and these writes were not acknowledged.
                 if let (Some(_), Some(error)) = (inner.stop, &inner.full) {
                     return Err(End::Failed(error.clone()));
                 }
@@ -695,9 +699,9 @@ impl Writer {
     }
 }
 
-/// The commit index, as far as this log reaches. A leader may know from its followers that an entry
-/// is committed before its own disk has it. If that were written here, a start could take another
-/// entry at that index for committed.
+/// Clamps the commit position to this log's last entry. A leader may learn from its followers that
+/// an entry is committed before its own disk has it. If that position were written, recovery could
+/// mistake another entry at that index for committed.
 fn so_far(committed: Option<EntryId>, last: Option<EntryId>) -> Option<EntryId> {
     match (committed, last) {
         (Some(committed), Some(last)) if committed.index > last.index => Some(last),

@@ -1,10 +1,11 @@
-//! Snapshot files. They are written once, read back before they count, and removed only when newer
-//! ones exist.
+//! Snapshot files. They are written once, verified before use, and removed only when newer ones
+//! exist.
 //!
 //! A snapshot is written under a temporary name, synced, read back from the disk and then renamed.
-//! The directory is synced last. So a file with a snapshot's name was complete once. If it is
-//! empty, cut or changed, it is damaged: that is reported with the offset, and the file is neither
-//! ignored nor removed. Format: `format`. The contents and the membership are opaque here.
+//! The directory is synced last. A file with a snapshot's name was therefore once complete. If it
+//! is empty, truncated or modified, the damage is reported with its offset, and the file is neither
+//! ignored nor removed. See `format` for the layout. The contents and the membership are opaque
+//! here.
 
 mod format;
 #[cfg(test)]
@@ -34,19 +35,20 @@ const SUFFIX: &str = ".snap";
 const TEMPORARY_SUFFIX: &str = ".snap.tmp";
 /// Bytes to write between two syncs. On a shared disk, the log's own sync waits for all of them: 16 ms at 125 MiB/s.
 pub(crate) const BYTES_PER_SYNC: u64 = 2 << 20;
-/// The same for a snapshot from another server. The log is idle until it has arrived, so this only limits the dirty pages.
+/// The sync interval for a snapshot from another server. The log is idle until the snapshot has
+/// arrived, so this only limits the dirty pages.
 const RECEIVED_BYTES_PER_SYNC: u64 = 32 << 20;
 
 /// The entries that a snapshot covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotInfo {
-    /// The last of them.
+    /// The last entry covered.
     pub last: Option<EntryId>,
     /// The membership at that point, encoded by the caller.
     pub membership: Vec<u8>,
 }
 
-/// The snapshots in a folder. Clones share it.
+/// The snapshots in a directory. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct SnapshotStore {
     disk: Arc<dyn Disk>,
@@ -100,7 +102,7 @@ impl SnapshotStore {
         self.retention = retention;
     }
 
-    /// How many snapshots the retention needs: all that are younger, and the one before them.
+    /// The number of snapshots that retention requires: all within the period, plus the one before.
     pub(crate) fn retained(&self) -> Result<usize, StorageError> {
         if self.retention.is_zero() {
             return Ok(0);
@@ -147,7 +149,7 @@ impl SnapshotStore {
         receiver.finish()
     }
 
-    /// Their directory.
+    /// The snapshot directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -159,7 +161,7 @@ impl SnapshotStore {
         names.retain(|name| is_snapshot(name));
         names.sort_unstable_by(|first, second| second.cmp(first));
         let open = |name| match self.open_file(self.folder.join(name)) {
-            // That says nothing of the file.
+            // This error does not mean that the file is damaged.
             Err(error) if error.is_out_of_descriptors() => Err(error),
             opened => Ok(opened),
         };
@@ -202,7 +204,7 @@ impl SnapshotStore {
         self.newest_verified_up_to(u64::MAX)
     }
 
-    /// The same among those that cover no entry beyond `index`.
+    /// The newest verified snapshot that covers no entry beyond `index`.
     pub(crate) fn newest_verified_up_to(
         &self,
         index: u64,
@@ -224,9 +226,9 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Removes all but the newest `keep` snapshots, and keeps at least one, after the newest was
-    /// checked. Returns the last entry that the oldest one left covers: the log must be kept from
-    /// there on.
+    /// Verifies the newest snapshot, then removes all but the newest `keep` (at least one). Returns
+    /// the last entry that the oldest remaining snapshot covers: the log must be kept from there
+    /// on.
     pub fn purge(&self, keep: usize) -> Result<Option<EntryId>, StorageError> {
         let all = self.list()?;
         if let Some(newest) = all.first() {
@@ -293,8 +295,8 @@ impl SnapshotStore {
     }
 }
 
-/// The first snapshot with contents, in a directory without an identity. One that covers only entry
-/// 0 does not count, as an interrupted initialisation may leave it.
+/// Finds the first snapshot with data in a directory without an identity. A snapshot that covers
+/// only entry 0 does not count, because an interrupted initialization may leave one.
 pub(crate) fn first_with_contents(
     disk: &dyn Disk,
     folder: &Path,
@@ -328,7 +330,7 @@ pub(crate) fn index_of(file_name: &str) -> Option<u64> {
     (name_upto(index) == file_name).then_some(index)
 }
 
-/// How long ago a file of the operating system was written. A time in the future counts as now.
+/// The time since a file on the real file system was modified. A future time counts as now.
 pub(crate) fn age(path: &Path) -> Option<Duration> {
     let written = std::fs::metadata(path).ok()?.modified().ok()?;
     Some(written.elapsed().unwrap_or_default())
@@ -364,17 +366,17 @@ impl SnapshotFile {
         })
     }
 
-    /// The entries that it covers.
+    /// The entries that the snapshot covers.
     pub fn info(&self) -> &SnapshotInfo {
         &self.info
     }
 
-    /// Its file.
+    /// The file's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The open file, which can be read after its name is gone.
+    /// The open file, which stays readable after it is unlinked.
     pub(crate) fn file(&self) -> Arc<dyn File> {
         Arc::clone(&self.file)
     }
@@ -389,7 +391,7 @@ impl SnapshotFile {
         SnapshotReader::new(self)
     }
 
-    /// Reads the raw file, to send it to another server. 0 is the end.
+    /// Reads the raw file, to send it to another server. Returns 0 at the end of the file.
     pub fn read_at(&self, bytes: &mut [u8], offset: u64) -> Result<usize, StorageError> {
         loop {
             match self.file.read_some_at(bytes, offset) {
@@ -427,7 +429,8 @@ impl Temporary {
         Ok(())
     }
 
-    /// Syncs, reads back, renames, and syncs the directory, in this order. A failure ends it.
+    /// Syncs, reads back, renames, and syncs the directory, in this order. Stops at the first
+    /// failure.
     fn finish(mut self, expected: Option<Summary>) -> Result<SnapshotFile, StorageError> {
         let synced = self.file.sync_all();
         synced.map_err(StorageError::during("sync", &self.path))?;
@@ -474,7 +477,7 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// The entries that it will cover.
+    /// The entries that the snapshot will cover.
     pub fn info(&self) -> &SnapshotInfo {
         &self.info
     }
