@@ -1,9 +1,10 @@
-//! Who may do more than look.
+//! Authorization of privileged requests on the admin port.
 //!
-//! As in ZooKeeper, a request shows what it has in the header `Authorization: digest user:password`, and needs
-//! every permission on `/`. A permission that everybody has does not count: it would let in whoever makes up a
-//! name. Whoever can read the server's files may do all as well: beside its data there is a key, new at each start,
-//! for `quorate drain` and the like on the same machine.
+//! As in ZooKeeper, a request sends credentials in the header
+//! `Authorization: digest user:password`, and needs every permission on `/`. Permissions granted to
+//! everyone do not count, because any invented user name would then pass. Read access to the
+//! server's files also grants full access: the data directory holds a key, regenerated at each
+//! startup, for local commands such as `quorate drain`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -20,9 +21,9 @@ use super::visitor::Visitor;
 use crate::serving::node::Node;
 use crate::system::random::{Randomness, SystemRandomness};
 
-/// In the data directory: where the port is, and the key.
+/// The file in the data directory that holds the admin port's address and the local key.
 pub const ACCESS_FILE: &str = "admin-access";
-/// The scheme of that key in the header.
+/// The `Authorization` scheme for the local key.
 pub const LOCAL_SCHEME: &str = "local";
 
 const KEY_BYTES: usize = 32;
@@ -34,7 +35,7 @@ const SINGLE: [Perms; 5] = [
     Perms::ADMIN,
 ];
 
-/// A request that is not allowed.
+/// Why a request is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("Auth info is missing for the command")]
@@ -50,7 +51,7 @@ pub(super) enum Refusal {
     NotAuthorizedForKeys,
 }
 
-/// The key of this process.
+/// The local key of this process.
 pub(super) struct LocalKey(String);
 
 impl LocalKey {
@@ -64,7 +65,7 @@ impl LocalKey {
         &self.0
     }
 
-    /// Leaves the key where those find it who can read the server's files.
+    /// Writes the address and the key to the data directory, readable only by the server's user.
     pub(super) fn write(&self, data_dir: &Path, address: SocketAddr) -> io::Result<()> {
         let path = data_dir.join(ACCESS_FILE);
         let unfinished = data_dir.join(format!("{ACCESS_FILE}.tmp"));
@@ -82,7 +83,7 @@ impl LocalKey {
         fs::rename(&unfinished, &path)
     }
 
-    /// Returns true if this value of the header `Authorization` has the key.
+    /// Returns true if this `Authorization` header value contains the key.
     pub(super) fn is_in(&self, header: &str) -> bool {
         header
             .split_once(' ')
@@ -94,22 +95,23 @@ impl LocalKey {
     }
 }
 
-/// Takes the key away, while the folder is this server's: the next one leaves its own.
+/// Removes the key file. Call this while the server still owns the directory, because the next
+/// server writes its own.
 pub(super) fn remove(data_dir: &Path) {
-    // Without the port there is none.
+    // The file does not exist if the admin port was never opened.
     let _ = fs::remove_file(data_dir.join(ACCESS_FILE));
 }
 
-/// Where somebody on this machine connects to.
+/// The address at which a local client can reach a listener on `address`.
 pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
     match address.ip().is_unspecified() {
-        // What listens for IPv6 takes this as well.
+        // A wildcard IPv6 listener accepts IPv4 as well.
         true => (Ipv4Addr::LOCALHOST, address.port()).into(),
         false => address,
     }
 }
 
-/// In a time that does not tell how much of it is right.
+/// Compares two secrets in constant time.
 pub fn is_same(known: &[u8], shown: &[u8]) -> bool {
     known.ct_eq(shown).into()
 }
@@ -121,12 +123,12 @@ pub fn may_read_keys(identities: &[Id], store: &Store) -> bool {
     !store.auth().is_enabled() || identities.iter().any(Id::is_superuser)
 }
 
-/// Who has asked, and whether that may do everything here.
+/// The sender's identities, and whether the sender is an administrator.
 pub(super) struct Verdict {
-    /// Nobody, if nothing was proved, or if the key was shown.
+    /// Empty if authentication failed or the local key was used.
     pub(super) identities: Vec<Id>,
     pub(super) result: Result<(), Refusal>,
-    /// It rests on a password, which others may guess.
+    /// Whether the outcome depends on a password that an attacker could guess.
     pub(super) is_guessable: bool,
 }
 
@@ -169,7 +171,7 @@ impl Verdict {
     }
 }
 
-/// Judges what the header `Authorization` shows.
+/// Authenticates and authorizes a request by its `Authorization` header.
 pub(super) fn authorize(
     server: &Node,
     key: &LocalKey,
@@ -210,7 +212,7 @@ pub(super) fn authorize(
     }
 }
 
-/// Whether the ACL names one of `identities` and gives it everything.
+/// Returns true if the ACL explicitly grants every permission to `identities`.
 fn has_all(acl: &[Acl], identities: &[Id]) -> bool {
     let nobody: &[Id] = &[];
     let named = acl.iter().filter(|entry| !entry.grants(Perms::ALL, nobody));
@@ -225,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whom_the_root_names_and_gives_all_may_do_more_than_look() {
+    fn has_all_requires_every_permission_from_explicit_entries() {
         let user = |name: &str| Id::digest(format!("{name}:secret").as_bytes());
         let entry = |perms, name: &str| {
             let id = user(name);
@@ -247,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_is_for_those_who_read_the_servers_files() {
+    fn the_local_key_file_is_private_and_holds_the_address_and_key() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().unwrap();
         let key = LocalKey::new();

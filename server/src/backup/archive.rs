@@ -1,8 +1,8 @@
-//! A backup that is read like a data directory, without being unpacked.
+//! Reads a backup like a data directory, without unpacking it.
 //!
-//! An archive is a tar file: `identity`, the snapshot, the log segments and [`Manifest`], in this order.
-//! The free end of a segment is left out, as tar files of sparse files do. So every file is one range of
-//! the archive, and zeros after it.
+//! An archive is a tar file: `identity`, the snapshot, the log segments and [`Manifest`], in this
+//! order. The unused end of a segment is omitted, using tar's sparse file format. Every file is
+//! therefore one contiguous range of the archive, followed by implicit zeros.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,8 @@ use crate::storage::file::{RealDisk, read_exact_at};
 const FILES_MAX: usize = 1 << 20;
 /// The longest log segment, of which most may be zeros that the archive leaves out.
 const SPARSE_BYTES_MAX: u64 = 4 << 30;
-/// Files begin at multiples of it, and two blocks of zeros end an archive (POSIX, `pax`, "ustar Interchange Format").
+/// Files begin at multiples of this size, and two blocks of zeros end an archive (POSIX, `pax`,
+/// "ustar Interchange Format").
 const BLOCK: u64 = 512;
 
 /// Why a backup cannot be used.
@@ -57,7 +58,7 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Opens a backup and reads which files it has. [`Archive::check`] reads the files.
+    /// Opens a backup and reads its list of files. [`Archive::check`] verifies their contents.
     ///
     /// # Errors
     ///
@@ -93,7 +94,7 @@ impl Archive {
             }
             _ => {}
         }
-        // Archives consist of blocks, and ours begin with the name of this file.
+        // An archive consists of whole blocks, and ours begin with the identity file's name.
         let is_cut =
             found.len() % BLOCK > 0 && IDENTITY_FILE.as_bytes().starts_with(&begin[..read]);
         let mut found = parts(&file, found.len()).map_err(|error| match error.kind() {
@@ -130,17 +131,17 @@ impl Archive {
         })
     }
 
-    /// What is in it.
+    /// The description of the backup's contents.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Its path.
+    /// The archive's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Reads all files and compares their checksums. Calls `watch` from time to time, which may stop it.
+    /// Reads all files and verifies their checksums. Periodically calls `watch`, which may cancel.
     ///
     /// # Errors
     ///
@@ -178,7 +179,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Its contents as the directories of a server that does not run.
+    /// Presents the contents as the directories of a stopped server.
     ///
     /// # Errors
     ///
@@ -188,8 +189,8 @@ impl Archive {
     }
 }
 
-/// Finds all files of an archive of `length` bytes. Every byte that belongs to none of them is looked at, too: whoever
-/// copies an archive may lose its end, or change any part of it.
+/// Finds all files of an archive of `length` bytes. Also checks every byte outside the files,
+/// because copying may truncate an archive or corrupt any part of it.
 fn parts(file: &fs::File, length: u64) -> io::Result<BTreeMap<String, Part>> {
     let opened = RealDisk::opened(file.try_clone()?);
     let mut parts = BTreeMap::new();
@@ -216,7 +217,7 @@ fn parts(file: &fs::File, length: u64) -> io::Result<BTreeMap<String, Part>> {
             }
             _ => entry.header().entry_type().is_file(),
         };
-        // Others write the sum in another way.
+        // Other tar programs format the header checksum differently.
         let mut sealed = entry.header().clone();
         sealed.set_cksum();
         let is_ours = is_one_range && sealed.as_bytes() == entry.header().as_bytes();
@@ -251,7 +252,7 @@ fn expect_zeros(file: &fs::File, (mut from, to): (u64, u64)) -> io::Result<()> {
 }
 
 fn read_manifest(path: &Path, part: &Part) -> Result<Manifest, ArchiveError> {
-    /// What every version has.
+    /// The field that all manifest versions share.
     #[derive(serde::Deserialize)]
     struct Version {
         quorate_backup: u64,

@@ -1,7 +1,7 @@
 //! Writes a backup: under a temporary name, synced, read back, and then renamed.
 //!
-//! So whatever has a backup's name was complete once. A failure removes the temporary file, and a killed
-//! process leaves it to the next attempt.
+//! A file with a backup's name was therefore once complete. A failure removes the temporary file.
+//! If the process is killed, the next attempt cleans it up.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write};
@@ -24,7 +24,7 @@ use crate::system::platform;
 /// Headers and the manifest take less than this.
 const OVERHEAD_BYTES: u64 = 1 << 20;
 
-/// Why there is no backup.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
     #[error("{data_dir} contains no server data to back up: specify a server's data directory")]
@@ -57,21 +57,21 @@ pub enum SaveError {
     Stopped,
 }
 
-/// How to save.
+/// Options for saving a backup.
 #[derive(Clone, Copy, Debug)]
 pub struct SaveOptions {
-    /// The present time, in milliseconds since 1970.
+    /// The current time, in milliseconds since 1970.
     pub time_ms: i64,
     /// Whether to replace an existing file.
     pub force: bool,
 }
 
-/// Writes a backup to `target`: a new file, or a folder, where it gets a name. Calls `watch` from time to
-/// time, which may stop it. Returns the backup's path and contents.
+/// Writes a backup to `target`: a new file, or a directory, in which case the name is generated.
+/// Periodically calls `watch`, which may cancel. Returns the backup's path and manifest.
 ///
 /// # Errors
 ///
-/// [`SaveError`]. Then nothing is left of it.
+/// [`SaveError`]. No partial backup is left behind.
 pub fn save(
     source: &Source,
     target: &Path,
@@ -101,7 +101,7 @@ pub fn save(
         source,
     };
 
-    // Written, and read back.
+    // Progress counts each byte twice: written, then read back.
     let mut watcher = Watcher::new(source.bytes() * 2, watch);
     let file = Synced {
         file: &temporary.file,
@@ -109,7 +109,7 @@ pub fn save(
     };
     let manifest = write(source, file, &path, options.time_ms, &mut watcher)?;
     temporary.file.sync_all().map_err(failed)?;
-    // Where that is not possible, the cache is read back.
+    // If the page cache cannot be dropped, the verification reads from it.
     let _ = platform::forget_cached(&temporary.file);
     let read_back = Archive::open(&temporary.path)?.read(&mut watcher);
     read_back.map_err(|error| match error {
@@ -122,8 +122,8 @@ pub fn save(
     Ok((path, manifest))
 }
 
-/// Writes a backup to a stream. Only whoever receives it can tell whether it has arrived:
-/// [`Archive::open`] refuses one that was cut off.
+/// Writes a backup to a stream. Only the receiver can tell whether it arrived complete:
+/// [`Archive::open`] rejects a truncated one.
 ///
 /// # Errors
 ///
@@ -143,7 +143,7 @@ pub fn stream(
 ///
 /// # Errors
 ///
-/// [`SaveError`]. Then nothing is left of it.
+/// [`SaveError`]. No partial backup is left behind.
 pub fn receive(
     mut input: impl io::Read,
     origin: &Path,
@@ -163,7 +163,7 @@ pub fn receive(
     is_free(target)?;
     let is_folder = target.is_dir();
     let temporary = Temporary::create(&match is_folder {
-        // The same for the next attempt, which takes over what a killed process has left.
+        // A stable name, so that the next attempt reuses the file that a killed process left.
         true => target.join(format!(
             "quorate-download-{:08x}.tar",
             crc32c::crc32c(origin.as_os_str().as_encoded_bytes())
@@ -208,10 +208,10 @@ pub fn receive(
     Ok((path, manifest))
 }
 
-/// Refuses to fill a disk. Where the server has its data as well, as much again has to stay free: a
-/// server whose disk is full refuses writes.
+/// Fails if the backup would fill the disk. If the server's data is on the same disk, the backup's
+/// size must remain free afterwards, because a server with a full disk rejects writes.
 fn check_room(source: &Source, folder: &Path) -> Result<(), SaveError> {
-    // Whoever cannot say how much is free finds out by writing.
+    // If the free space is unknown, let the write fail instead.
     let Some(free) = free_bytes(folder) else {
         return Ok(());
     };
@@ -312,7 +312,7 @@ fn leave_zeros_out(header: &mut Header, stored: u64, length: u64) {
     header.set_cksum();
 }
 
-/// Syncs what it writes from time to time.
+/// A writer that syncs the file periodically.
 struct Synced<'a> {
     file: &'a File,
     unsynced: u64,

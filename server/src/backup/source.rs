@@ -1,8 +1,8 @@
-//! The files of a server that may be running, as a backup takes them.
+//! Collects the files for a backup from a server that may be running.
 //!
-//! Snapshots never change once they have their name, and the log is only appended to. Both are removed
-//! when newer snapshots are there. So everything is opened first, and can then be read for as long as it
-//! takes.
+//! Snapshots never change once they have their name, and the log is append-only, but both are
+//! removed when newer snapshots exist. All files are therefore opened first, and then stay readable
+//! for as long as the backup takes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct Source {
     pub(super) files: Vec<SourceFile>,
 }
 
-/// Which snapshots a source has beside the newest.
+/// Which snapshots a source includes besides the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Older {
     None,
@@ -37,7 +37,7 @@ enum Older {
     All,
 }
 
-/// A file, as far as it will not change.
+/// The immutable prefix of a file.
 #[derive(Debug)]
 pub(super) struct SourceFile {
     pub(super) path: PathBuf,
@@ -90,7 +90,8 @@ impl Source {
         let mut before = String::new();
         for _ in 1..ATTEMPTS {
             match Self::find(folders, older) {
-                // What a server writes or removes meanwhile may look like damage. Real damage looks the same again.
+                // Concurrent writes and removals may look like damage. Real damage gives the same
+                // error twice.
                 Err(SaveError::Storage(error)) if error.to_string() != before => {
                     tracing::debug!(%error, "cannot read the data, possibly because the server is writing; retrying");
                     before = error.to_string();
@@ -109,7 +110,7 @@ impl Source {
         if folders.is_joining()? {
             return Err(SaveError::Joining { data_dir });
         }
-        // The log first: the snapshots of a later moment reach at least as far as it was purged.
+        // Read the log first: snapshots that are listed later cover at least what it has purged.
         let written = inspect::written(&**folders.disk(), folders.log(), identity)?;
         let log = written.log.state();
         let purged = log.purged.map(|purged| purged.index);
@@ -165,7 +166,7 @@ impl Source {
         Ok((source, written.log))
     }
 
-    /// Whose files they are.
+    /// The identity of the server that owns the files.
     pub fn identity(&self) -> Identity {
         self.identity
     }
@@ -175,7 +176,7 @@ impl Source {
         self.files.iter().map(|file| file.part.stored).sum()
     }
 
-    /// The files as the directories of a server that does not run, to be read at once.
+    /// Presents the files as the directories of a stopped server, to be read without copying.
     ///
     /// # Errors
     ///

@@ -1,8 +1,8 @@
-//! The operating system's sockets, as both ports use them.
+//! Sockets for the client and peer ports.
 //!
-//! [`Network`] is the interface, and [`SystemNetwork`] is TCP. A simulation has its own streams
-//! ([`SimulatedStream`]). The types are enums and not trait objects, so that TCP costs no more than
-//! without them.
+//! [`Network`] is the interface, and [`SystemNetwork`] implements it with TCP. A simulation has its
+//! own streams ([`SimulatedStream`]). The types are enums rather than trait objects, so that the
+//! abstraction adds no cost to TCP.
 
 #[cfg_attr(not(feature = "tls"), path = "network/without_tls.rs")]
 pub mod tls;
@@ -30,16 +30,16 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 use self::tls::{CertificateDer, ClientConfig, PlainClients, ServerConfig, ServerName, TlsSocket};
 
-/// A connection between servers ends when sent bytes stay unacknowledged for so long: the other
-/// machine or the link to it is gone.
+/// A peer connection is closed when sent bytes stay unacknowledged for this long, which means that
+/// the peer or the link to it is down.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_millis(1500);
 /// Idle time after which a connection between servers is probed, and the interval of further
 /// probes.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// Replies that the kernel may buffer for one client: as much as the path to a distant client
-/// holds. By default it takes up to 4 MB for each client that does not read.
+/// The kernel send buffer for one client, sized for the bandwidth-delay product of a distant
+/// client. By default the kernel uses up to 4 MB for each client that does not read.
 const SEND_BUFFER_BYTES: usize = 256 << 10;
 
 /// Opens sockets.
@@ -47,7 +47,7 @@ pub trait Network: Debug + Send + Sync + 'static {
     /// Opens a listening socket.
     fn listen(&self, address: SocketAddr, backlog: u32) -> io::Result<Listener>;
 
-    /// The addresses of `host:port`.
+    /// Resolves `host:port`.
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 
     /// Connects. Cancel safe.
@@ -79,7 +79,7 @@ pub(crate) fn listen_at(
     }
 }
 
-/// Whether IPv6 is switched off for the kernel or for its interfaces.
+/// Returns true if the error means that IPv6 is disabled in the kernel or on its interfaces.
 fn is_without_ipv6(error: &io::Error) -> bool {
     matches!(
         Errno::from_io_error(error),
@@ -87,7 +87,7 @@ fn is_without_ipv6(error: &io::Error) -> bool {
     )
 }
 
-/// TCP.
+/// The operating system's TCP stack.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemNetwork;
 
@@ -123,10 +123,10 @@ impl Network for SystemNetwork {
 
 /// A simulated listening socket.
 pub trait SimulatedListener: Send + Sync + 'static {
-    /// Its address.
+    /// The local address.
     fn address(&self) -> SocketAddr;
 
-    /// As `TcpListener::poll_accept`.
+    /// Like `TcpListener::poll_accept`.
     fn poll_accept(
         &self,
         context: &mut Context<'_>,
@@ -136,15 +136,15 @@ pub trait SimulatedListener: Send + Sync + 'static {
 /// A simulated connection, which its two halves share. As with TCP, dropping the last handle ends
 /// both directions.
 pub trait SimulatedStream: Send + Sync + 'static {
-    /// As `AsyncRead::poll_read`.
+    /// Like `AsyncRead::poll_read`.
     fn poll_read(&self, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>>;
-    /// As `AsyncWrite::poll_write`.
+    /// Like `AsyncWrite::poll_write`.
     fn poll_write(&self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
     /// Writes as much as fits; [`io::ErrorKind::WouldBlock`] if nothing does.
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize>;
-    /// Ends the sending direction.
+    /// Shuts down the sending direction.
     fn shutdown(&self);
-    /// Ends the connection when sent bytes stay unacknowledged for so long.
+    /// Closes the connection when sent bytes stay unacknowledged for `patience`.
     fn give_up_after(&self, patience: Duration);
 }
 
@@ -179,7 +179,7 @@ impl Listener {
         }
     }
 
-    /// Its address, with the port that the system chose for port 0.
+    /// The local address, with the port that the system chose for port 0.
     ///
     /// # Errors
     ///
@@ -200,7 +200,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Sets the options of a connection to a client: replies are sent at once.
+    /// Sets the socket options for a client connection: no Nagle delay, and a bounded send buffer.
     pub fn prepare_for_client(&self) -> io::Result<()> {
         let stream = match self {
             Self::Tcp(stream) => stream,
@@ -220,7 +220,8 @@ impl Stream {
         self.prepare_for_peer_at(Duration::ZERO)
     }
 
-    /// As [`Stream::prepare_for_peer`], with time for a retransmission at this distance.
+    /// Like [`Stream::prepare_for_peer`], but allows time for a retransmission at this round-trip
+    /// time.
     pub(crate) fn prepare_for_peer_at(&self, round_trip: Duration) -> io::Result<()> {
         use rustix::net::sockopt;
 
@@ -245,7 +246,8 @@ impl Stream {
         super::platform::limit_unacknowledged(socket, unacknowledged_max)
     }
 
-    /// A connection that was accepted where clients may, or must, speak TLS. Simulated ones never do.
+    /// Enables TLS on an accepted connection; `plain` decides whether it is mandatory. Simulated
+    /// connections are unchanged.
     #[must_use]
     pub fn with_tls(self, config: Arc<ServerConfig>, plain: PlainClients) -> Self {
         match self {
@@ -263,7 +265,8 @@ impl Stream {
         }
     }
 
-    /// A connection that was made, once the other side has shown that it is `name`.
+    /// Performs the TLS handshake on an outgoing connection, and verifies that the server is
+    /// `name`.
     ///
     /// # Errors
     ///
@@ -282,7 +285,7 @@ impl Stream {
         }
     }
 
-    /// Splits it into its two directions.
+    /// Splits the connection into its read and write halves.
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Self::Tcp(stream) => {
@@ -349,7 +352,7 @@ impl WriteHalf {
     }
 }
 
-/// As TCP's half does.
+/// Shuts down the sending direction, like TCP's write half.
 impl Drop for WriteHalf {
     fn drop(&mut self) {
         match self {
@@ -440,10 +443,11 @@ fn leading_bytes<'a>(slices: &'a [io::IoSlice<'_>]) -> Cow<'a, [u8]> {
 }
 
 impl ReadHalf {
-    /// Appends what has come. `into` is given room for it once there is something, and has none while there is
-    /// nothing: most connections of a large server are silent.
+    /// Appends received bytes to `into`. On plain TCP, `room` bytes are reserved only once data is
+    /// available, and an empty buffer is freed while waiting, because most connections of a large
+    /// server are idle.
     ///
-    /// Dropping the future loses nothing.
+    /// Cancel safe.
     ///
     /// # Errors
     ///
@@ -464,8 +468,8 @@ impl ReadHalf {
         .await
     }
 
-    /// What a client, or another server, has shown of itself in its TLS handshake, which has ended when
-    /// anything was read.
+    /// The certificate that the client or peer presented. The TLS handshake is complete once any
+    /// data has been read.
     pub fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
         match self {
             Self::Tls(socket) => socket.peer_certificate(),
@@ -473,7 +477,8 @@ impl ReadHalf {
         }
     }
 
-    /// Whether the connection is encrypted, as far as is known before anything was read.
+    /// Returns true if the connection is encrypted. An accepted connection reports false until its
+    /// first byte arrives.
     pub fn is_encrypted(&self) -> bool {
         matches!(self, Self::Tls(socket) if socket.is_encrypted())
     }
@@ -504,7 +509,7 @@ impl Debug for Listener {
     }
 }
 
-/// Of a `host:port`.
+/// The host part of a `host:port`.
 pub(crate) fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.strip_prefix(unix::PEER_PREFIX).unwrap_or(host);
@@ -516,7 +521,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_host_is_what_stands_before_the_port() {
+    fn host_of_strips_the_port_and_brackets() {
         assert_eq!(host_of("zk1:2888"), "zk1");
         assert_eq!(host_of("[::1]:2888"), "::1");
         assert_eq!(host_of("192.0.2.1:2888"), "192.0.2.1");
@@ -565,7 +570,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_of_both_families_are_seen_by_their_own_addresses() {
+    async fn ipv4_and_ipv6_clients_have_canonical_addresses() {
         let listener = listen_everywhere(&SystemNetwork, 0, 8).unwrap();
         let (v4, v6) = (Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into());
         assert_eq!(seen(&listener, v4).await, Some(v4));
@@ -582,7 +587,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_that_ipv4_has_in_use_is_not_shared() {
+    async fn listen_everywhere_fails_if_the_ipv4_port_is_in_use() {
         let taken = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
         let port = taken.local_addr().unwrap().port();
         let error = listen_everywhere(&SystemNetwork, port, 8).unwrap_err();

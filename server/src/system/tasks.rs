@@ -23,8 +23,8 @@ tokio::task_local! {
     static HOST: Host;
 }
 
-/// What a task runs. Behind a pointer, so that the runtime's part of a task is compiled once for each
-/// result, not for each of some hundred tasks.
+/// A task's future. Boxed, so that the runtime's task code is instantiated once per output type
+/// rather than for each of hundreds of futures.
 type Body<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The tasks of one simulated server. Clones share them.
@@ -45,9 +45,9 @@ struct Inner {
     state: State,
     /// Tasks that were woken while the host was frozen.
     parked: Vec<Waker>,
-    /// All tasks, to be killed. Those that have ended are removed from time to time.
+    /// All tasks, so that they can be killed. Finished ones are removed periodically.
     tasks: Vec<Arc<dyn Kill>>,
-    /// The number of tasks at which to remove ended ones.
+    /// The number of tasks at which to remove finished ones.
     sweep_at: usize,
 }
 
@@ -58,7 +58,7 @@ enum State {
     Dead,
 }
 
-/// Removing ended tasks looks at each one, so it waits until there are this many.
+/// Removing finished tasks scans all of them, so it waits until there are at least this many.
 const SWEEP_MIN: usize = 64;
 
 impl fmt::Debug for Host {
@@ -95,7 +95,7 @@ impl Host {
         tokio::spawn(self.adopt(Box::pin(future)))
     }
 
-    /// Stops all tasks until [`Host::thaw`]. Timers go on, and have fired by then.
+    /// Pauses all tasks until [`Host::thaw`]. Timers keep running, and may expire in the meantime.
     pub fn freeze(&self) {
         let mut inner = self.shared.inner.lock();
         if inner.state == State::Running {
@@ -117,8 +117,8 @@ impl Host {
         }
     }
 
-    /// Drops all tasks of this host wherever they are. Must not be called from one of them. Anyone
-    /// who waits for such a task waits for ever.
+    /// Drops all tasks of this host at their current await point. Must not be called from one of
+    /// them. Awaiting a killed task never completes.
     pub fn kill(&self) {
         let tasks = {
             let mut inner = self.shared.inner.lock();
@@ -148,7 +148,7 @@ impl Host {
     }
 }
 
-/// Holds what a task runs, so that the host can drop it.
+/// Holds a task's future, so that the host can drop it.
 struct Slot<T>(Mutex<Option<Body<T>>>);
 
 trait Kill: Send + Sync {
@@ -158,7 +158,7 @@ trait Kill: Send + Sync {
 
 impl<T> Kill for Slot<T> {
     fn kill(&self) {
-        // Dropped after the lock is released, as its contents may look at other tasks.
+        // Dropped after the lock is released, because its destructors may access other tasks.
         let future = self.0.lock().take();
         drop(future);
     }
@@ -235,7 +235,7 @@ where
     tokio::spawn(on_this_host(future))
 }
 
-/// Runs blocking work on another thread, or at once on a simulated host.
+/// Runs blocking work on another thread, or inline on a simulated host.
 ///
 /// # Errors
 ///
@@ -265,7 +265,8 @@ pub fn seed_of_this_host() -> Option<u64> {
     HOST.try_with(|host| host.shared.seed).ok()
 }
 
-/// A random number generator for the Raft library: seeded by the host, or by this thread's.
+/// A random number generator for the Raft library, seeded from the simulated host if there is one,
+/// and otherwise from the thread's generator.
 pub fn generator() -> SmallRng {
     HOST.try_with(|host| SmallRng::from_rng(&mut host.shared.inner.lock().seeds))
         .unwrap_or_else(|_| SmallRng::from_rng(&mut rand::rng()))

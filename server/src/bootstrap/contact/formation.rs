@@ -1,6 +1,6 @@
 //! The outcomes of a server's startup, and the status requests that it makes.
 //!
-//! `bootstrap::rules` decides how a server without an ensemble finds or founds one.
+//! `bootstrap::rules` decides how a server without an ensemble finds or bootstraps one.
 
 use quorate_protocol::Zxid;
 
@@ -14,11 +14,11 @@ use crate::storage::Identity;
 use crate::system::clock::Clock;
 use crate::system::random::Randomness;
 
-/// The high half of a zxid of ZooKeeper's is the epoch.
+/// The upper 32 bits of a ZooKeeper zxid are the epoch.
 const EPOCH_SHIFT: u32 = 32;
 
-/// The first zxid that no client can have seen from any leader of ZooKeeper's up to `epoch`, nor will see if
-/// ZooKeeper is started on its old data by mistake, even often.
+/// Returns a zxid above any that clients can have seen from a ZooKeeper leader up to `epoch`, with
+/// a margin in case ZooKeeper is accidentally restarted on its old data, even many times.
 pub(crate) fn zxid_after(epoch: i64) -> Zxid {
     const ELECTIONS: i64 = 1000;
     Zxid(
@@ -28,8 +28,9 @@ pub(crate) fn zxid_after(epoch: i64) -> Zxid {
     )
 }
 
-/// Advice wherever data of two ensembles meet. Whoever follows it knows no more than the line in the log, and one of
-/// the two may be what all clients use: so it stops none but a copy, and deletes nothing.
+/// Advice for any conflict between the data of two ensembles. The operator may know only this log
+/// line, and either ensemble may be in production, so the advice stops only a copy and deletes
+/// nothing.
 pub(crate) const TWO_ENSEMBLES: &str = "data of two ensembles is never merged; if one server is a copy or should run standalone, stop \
      it and leave only its own server.N line in its configuration; to replace one server's data \
      with the other's, stop it, empty it with `quorate set-aside`, and restart it";
@@ -69,31 +70,32 @@ pub enum FormationError {
 /// How to start the Raft library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// With its log.
+    /// Resume from the existing log.
     Resume,
-    /// As a founder: all of them begin with the same entry.
+    /// Bootstrap a new ensemble: all initial members begin with the same entry.
     Found {
         first_zxid: Zxid,
         members: Membership,
     },
-    /// Without data, until a leader sends some.
+    /// Start without data, and wait for a leader to send it.
     Join {
-        /// The members have this server on their list: it has lost its data.
+        /// This server is already in the membership, which means that it has lost its data.
         is_listed: bool,
     },
 }
 
-/// Why the Raft library does not run with a server's data.
+/// Why the Raft library cannot be started with a server's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Misfit {
-    /// They know this server alone, and others have newer data of the same ensemble.
+    /// The data is an outdated or unconfirmed copy: peers may have newer data of the same ensemble.
     OldCopy,
-    /// They are of an ensemble of so many servers, and the configuration lists this one alone.
+    /// The data belongs to an ensemble of `members` servers, but the configuration lists only this
+    /// one.
     NotListed { members: usize },
 }
 
-/// Draws an incarnation: the time, so that newer data have the higher number, and 20 random bits to
-/// make it unique.
+/// Generates an incarnation number: the time, so that newer data has a higher number, and 20 random
+/// bits for uniqueness.
 pub fn draw_incarnation(clock: &dyn Clock, randomness: &dyn Randomness) -> u64 {
     const RANDOM_BITS: u32 = 20;
     let mut random = [0; 4];
@@ -109,25 +111,25 @@ pub struct NewServer<'a> {
     /// Shows other servers the ensemble that this one supports.
     pub peer_admission: &'a PeerAdmission,
     pub server: u64,
-    /// Drawn at random at this start.
+    /// A random number generated at this startup.
     pub run: u32,
     pub lines: &'a ServerLines,
     /// The identity in the data directory, if there is one and the log is empty: the server was
-    /// stopped while the ensemble was founded.
+    /// stopped during bootstrap.
     pub identity: Option<Identity>,
     /// The incarnation for new data.
     pub incarnation: u64,
-    /// This server's client port, which the others most likely use as well.
+    /// This server's client port, which its peers most likely use as well.
     pub client_port: u16,
     /// Id and first zxid for an ensemble that this server proposes.
     pub proposal: (u64, i64),
-    /// What ZooKeeper has left in the data directory.
+    /// A summary of the ZooKeeper data in the data directory.
     pub zookeeper: Option<ZookeeperHistory>,
-    /// Why this server must not found an ensemble, if so.
+    /// Why this server must not bootstrap an ensemble, if so.
     pub founds_nothing: Option<String>,
 }
 
-/// Asks one server for its status, with the older message if it knows only that.
+/// Requests a server's status, falling back to the older probe message if necessary.
 pub(crate) async fn ask_status(
     peers: &Peers,
     server: u64,
@@ -156,8 +158,8 @@ pub(crate) async fn ask_status(
         .unwrap_or(Err(late))
 }
 
-/// Whether a server has newer data of the same ensemble, with other voters than the known ones.
-/// Then the known data are an old copy.
+/// Returns true if a server has newer data of the same ensemble, with voters that are unknown here.
+/// The local data is then an outdated copy.
 pub(crate) fn is_ahead(
     status: &ServerStatus,
     cluster: u64,
@@ -170,7 +172,7 @@ pub(crate) fn is_ahead(
     status.cluster == cluster && is_newer && status.voters.iter().any(|id| !is_known(*id))
 }
 
-/// Says which data a server has, for people who have to choose.
+/// Describes a server's data, for an operator who has to choose between servers.
 pub(crate) fn describe_server(status: &ServerStatus) -> String {
     let ServerStatus {
         server, cluster, ..
@@ -190,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newer_data_has_the_higher_number_and_no_two_have_the_same() {
+    fn incarnations_increase_with_time_and_include_random_bits() {
         #[derive(Debug)]
         struct At(i64);
         impl Clock for At {

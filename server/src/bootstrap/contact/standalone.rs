@@ -1,12 +1,12 @@
-//! Finds servers that have no peer port: those that run alone, and Apache ZooKeeper's.
+//! Detects servers that have no peer port: standalone Quorate servers, and Apache ZooKeeper.
 //!
-//! An operator may add new servers to a single one with data. As long as that one's own file has no
-//! `server.N` line for it, it has no peer port. The new ones would believe that it is down and
-//! found an ensemble without it. But it serves clients: at the client port of its line, or else at
-//! the port that this server has.
+//! An operator may add new servers to a standalone server that has data. Until its configuration
+//! has its own `server.N` line, that server has no peer port, so the new servers would consider it
+//! down and bootstrap an ensemble without it. They therefore probe its client port: the one in its
+//! `server.N` line, or else the same port as their own.
 //!
-//! Whoever takes over from ZooKeeper may have forgotten one of its servers, or stop one after the other. While
-//! it serves, no other ensemble may.
+//! During a migration, an operator may overlook a ZooKeeper server, or stop the servers one at a
+//! time. No other ensemble may serve while ZooKeeper does.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +20,19 @@ use crate::membership::server_lines::is_this_machine;
 use crate::raft::timings::{STANDALONE_INTERVAL, STANDALONE_PATIENCE};
 use crate::system::network::Network;
 
-/// More than any answer has.
+/// An upper bound on the size of a `srvr` response.
 const ANSWER_BYTES_MAX: u64 = 4096;
 
-/// Who answers clients where a peer should be.
+/// The service that responds on the client port of an absent peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Service {
-    /// A server of ours that belongs to no ensemble.
+    /// A standalone Quorate server.
     Alone,
     /// Apache ZooKeeper.
     ZooKeeper,
 }
 
-/// The servers that were found, and where.
+/// The servers that were found, with their addresses.
 #[derive(Debug, Default)]
 pub(super) struct StandaloneServers {
     asked_at: Option<Instant>,
@@ -40,7 +40,7 @@ pub(super) struct StandaloneServers {
 }
 
 impl StandaloneServers {
-    /// Asks the servers that are missing, if it is time to.
+    /// Probes the absent servers, unless the last probe was too recent.
     pub(super) async fn update(
         &mut self,
         applicant: &Applicant<'_>,
@@ -68,26 +68,26 @@ impl StandaloneServers {
         self.note(absent, found.await.into_iter().flatten());
     }
 
-    /// Adds those that were found. One that answers on its peer port can speak for itself.
+    /// Adds the servers that were found, and forgets those that now respond on their peer port.
     pub(super) fn note(
         &mut self,
         absent: &BTreeMap<u64, String>,
         found: impl IntoIterator<Item = (u64, (String, Service))>,
     ) {
-        // One that has disappeared is probably being given other lines, however long that takes. ZooKeeper is
-        // meant to disappear.
+        // A standalone server that has disappeared is probably being reconfigured, which may take
+        // any time. ZooKeeper is expected to disappear.
         self.found
             .retain(|id, (_, service)| *service == Service::Alone && absent.contains_key(id));
         self.found.extend(found);
     }
 
-    /// Whether one of them is Apache ZooKeeper's.
+    /// Returns true if one of the servers is Apache ZooKeeper.
     pub(super) fn includes_zookeeper(&self) -> bool {
         let mut services = self.found.values().map(|(_, service)| *service);
         services.any(|service| service == Service::ZooKeeper)
     }
 
-    /// Why no ensemble may be founded now, if so.
+    /// Why no ensemble may be bootstrapped now, if so.
     pub(super) fn reason(&self) -> Option<String> {
         let (id, (place, service)) = self.found.first_key_value()?;
         Some(match service {
@@ -106,7 +106,7 @@ impl StandaloneServers {
 }
 
 impl Applicant<'_> {
-    /// The address for clients of a server, unless this server has the same one.
+    /// The client address of `server`, or `None` if it would be this server's own.
     pub(super) fn client_place(&self, server: u64) -> Option<String> {
         let host = |member: &Member| Some(member.addresses.first()?.host.clone());
         let member = self.lines.get(server)?;
@@ -129,7 +129,7 @@ impl Applicant<'_> {
     }
 }
 
-/// Asks whoever answers there what it is.
+/// Identifies the service at `place` with the `srvr` command.
 async fn service_at(network: &dyn Network, place: &str) -> Option<Service> {
     let addresses = network.resolve(place).await.ok()?;
     for address in addresses {
@@ -148,7 +148,8 @@ async fn service_at(network: &dyn Network, place: &str) -> Option<Service> {
     None
 }
 
-/// Ours say in their version what they are. Without a majority both answer without one.
+/// Classifies a `srvr` response by its version, which identifies Quorate. Without a quorum, neither
+/// Quorate nor ZooKeeper reports a version.
 pub(super) fn what_answers(answer: &str) -> Option<Service> {
     let version = answer
         .lines()

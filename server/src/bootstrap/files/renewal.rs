@@ -1,9 +1,10 @@
-//! Makes a new ensemble of one server from the contents of a data directory.
+//! Creates a new single-server ensemble from the contents of a data directory.
 //!
-//! This is for operators who have lost a majority for good or have only one backup. All entries go
-//! into the new history, committed or not, as clients may have been told of them. Sessions and leases
-//! continue, unless the caller has [ended](Legacy::end_sessions) them. What could mix the
-//! two histories does not go on: the ensemble's id, its other members, and its zxids.
+//! This is for operators who have permanently lost a quorum or have only one backup. All entries go
+//! into the new history, committed or not, because clients may have seen them acknowledged.
+//! Sessions and leases continue, unless the caller has [ended](Legacy::end_sessions) them. Anything
+//! that could mix the two histories is not carried over: the ensemble's id, its other members, and
+//! its zxids.
 
 mod export;
 mod holdings;
@@ -30,14 +31,14 @@ use crate::storage::{DataDir, Identity, SetAside, StorageError};
 use crate::system::clock::Clock;
 use crate::system::random::Randomness;
 
-/// Stands for the server of a state that no Quorate server has written.
+/// The placeholder identity for a state that no Quorate server has written.
 const NO_SERVER: Identity = Identity {
     cluster: 0,
     server: 1,
     incarnation: 0,
 };
 
-/// Why no new ensemble was made. Nothing was changed.
+/// Why no new ensemble was created. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
     #[error(
@@ -57,28 +58,27 @@ pub struct Terms<'a> {
     pub clock: &'a dyn Clock,
     pub randomness: &'a dyn Randomness,
     pub log: LogOptions,
-    /// The new ensemble's server; `None` for the one that the data belong to.
+    /// The id of the new ensemble's server; `None` for the server that owns the data.
     pub server: Option<u8>,
-    /// That server's `server.N` line, in case the data do not have it.
+    /// That server's `server.N` line, in case the data does not include it.
     pub member: Option<&'a Member>,
-    /// Whether to go on without the entries after damage in the log.
+    /// Whether to continue if the log is damaged, dropping the entries after the damage.
     pub past_damage: bool,
 }
 
 /// A new ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Renewed {
-    /// Its only server.
+    /// The ensemble's only server.
     pub identity: Identity,
     /// Higher than any zxid that clients have seen.
     pub first_zxid: Zxid,
-    /// The new place of the old files.
+    /// The directories that the old files were moved to.
     pub aside: SetAside,
 }
 
-/// Makes a new ensemble from the contents of a directory, with its server as the only member. The
-/// old files are moved aside. After a crash either the old files or the new ones are there,
-/// complete.
+/// Creates a new ensemble from the contents of a directory, with its server as the only member. The
+/// old files are moved aside. A crash leaves either the old files or the new ones, complete.
 ///
 /// # Errors
 ///
@@ -88,7 +88,7 @@ pub fn renew(data_dir: &mut DataDir, terms: &Terms<'_>) -> Result<Renewed, Renew
 }
 
 impl Legacy {
-    /// Makes the new ensemble in the directories that this was read from.
+    /// Creates the new ensemble in the directories that this data was read from.
     ///
     /// # Errors
     ///
@@ -96,7 +96,7 @@ impl Legacy {
     pub fn renew(self, data_dir: &mut DataDir, terms: &Terms<'_>) -> Result<Renewed, RenewError> {
         self.refuse_damage(terms)?;
         let old = data_dir.identity().unwrap_or(self.identity);
-        // Files are moved together with an identity, which tells a crash from a loss.
+        // Moving files needs an identity, which distinguishes an interrupted move from data loss.
         data_dir.adopt(old)?;
         let wall_ms = terms.clock.wall_ms();
         let origin = data_dir.origin().and_then(origin::Origin::from_stored);
@@ -124,9 +124,9 @@ impl Legacy {
         })
     }
 
-    /// Makes the new ensemble in other directories, which have no data. `continued` is what these data had
-    /// come from, and until `copied_ms` they have all that was written. Returns the new identity and the first
-    /// zxid.
+    /// Creates the new ensemble in other, empty directories. `continued` records where this data
+    /// came from, and the data has all writes until `copied_ms`. Returns the new identity and the
+    /// first zxid.
     ///
     /// # Errors
     ///
@@ -156,7 +156,8 @@ impl Legacy {
         Ok(successor.begin(data_dir, terms)?)
     }
 
-    /// Like [`Legacy::begin_in`], for data that have every write: the key-value store keeps its revisions and history.
+    /// Like [`Legacy::begin_in`], for data that has every write: the key-value store keeps its
+    /// revisions and history.
     pub(crate) fn move_to(
         self,
         data_dir: &mut DataDir,
@@ -184,7 +185,7 @@ impl Legacy {
     }
 }
 
-/// Makes an ensemble of one server with a state from elsewhere, in directories without data. Returns its
+/// Creates a single-server ensemble from an external state, in empty directories. Returns its
 /// identity and first zxid.
 ///
 /// # Errors

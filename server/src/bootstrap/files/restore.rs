@@ -1,10 +1,10 @@
-//! Makes a new ensemble of a backup, in a directory without data.
+//! Creates a new ensemble from a backup, in a directory without data.
 //!
-//! A backup is from an earlier time, and clients have gone on since: they may have released a lock that
-//! they hold in it, and their watches know nothing of the way back. So all sessions end, unless nothing was
-//! written after the backup: clients are told that theirs has expired, and begin anew. For that, as for
-//! anything else, they have to be let in, so zxids go on above all that they can have seen. For the same reason,
-//! etcd leases cannot be renewed: each expires after its TTL, with its keys.
+//! Clients have moved on since the backup: they may have released a lock that they hold in it, and
+//! their watches cannot report a rollback. All sessions therefore end, unless nothing was written
+//! after the backup: clients see their session expire, and create a new one. Even for that they
+//! must be able to connect, so zxids continue above any that they can have seen. Likewise, etcd
+//! leases cannot be renewed: each expires after its TTL, with its keys.
 
 use std::path::{Path, PathBuf};
 
@@ -25,7 +25,8 @@ const CLOCK_SLACK_MS: i64 = 60_000;
 const INTERRUPTED: &str =
     "a restore into it did not finish: empty the directory, and restore again";
 
-/// Why nothing was restored. The directory is as it was, or [marked as unusable](DataDir::mark_unusable).
+/// Why nothing was restored. The directory is unchanged, or [marked as
+/// unusable](DataDir::mark_unusable).
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(
@@ -48,27 +49,27 @@ pub enum RestoreError {
     Renew(#[from] RenewError),
 }
 
-/// What becomes of the sessions in a backup.
+/// How to treat the sessions in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sessions {
-    /// They end, with their ephemerals, and leases cannot be renewed.
+    /// Sessions end, their ephemeral nodes are deleted, and leases cannot be renewed.
     End,
-    /// They go on, as nothing was written after the backup.
+    /// Sessions continue, because nothing was written after the backup.
     GoOn,
 }
 
 /// A restored ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// Its only server.
+    /// The ensemble's only server.
     pub identity: Identity,
     /// Higher than any zxid that clients have seen.
     pub first_zxid: Zxid,
-    /// What the backup has.
+    /// A summary of the backup's contents.
     pub found: Holdings,
 }
 
-/// Makes a new ensemble with one server of a backup.
+/// Creates a new single-server ensemble from a backup.
 ///
 /// # Errors
 ///
@@ -106,7 +107,8 @@ pub struct Continuation {
     pub ends_all_leases: bool,
 }
 
-/// Makes a new ensemble with one server of a moment that was [read](Timeline::read) from `timeline`.
+/// Creates a new single-server ensemble from a point in time that was [read](Timeline::read) from
+/// `timeline`.
 ///
 /// # Errors
 ///
@@ -129,8 +131,8 @@ pub fn restore_at(
     )
 }
 
-/// Makes a new ensemble with one server of an etcd snapshot, whose `state` was loaded from `file`. As for any backup, revisions
-/// continue above those that clients can have seen.
+/// Creates a new single-server ensemble from an etcd snapshot, whose `state` was loaded from
+/// `file`. As for any backup, revisions continue above those that clients can have seen.
 ///
 /// # Errors
 ///
@@ -201,7 +203,7 @@ fn begin(
     })
 }
 
-/// Makes a new ensemble with one server of a state that comes from no server.
+/// Creates a new single-server ensemble from a state that no Quorate server has written.
 ///
 /// # Errors
 ///

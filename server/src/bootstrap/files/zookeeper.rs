@@ -1,11 +1,13 @@
-//! Taking over from Apache ZooKeeper: the first start with its `zoo.cfg` goes on from its data.
+//! Migration from Apache ZooKeeper: the first startup with its `zoo.cfg` continues from its data.
 //!
-//! Its files are only read. From then on this server has data of its own, and ZooKeeper's are outdated, so [`fence`] keeps
-//! ZooKeeper from starting on them. A mark beside them records the migration: should this server's data be lost, it must not
-//! begin again with ZooKeeper's as if nothing had been written since.
+//! ZooKeeper's files are only read. After the migration this server has its own data and
+//! ZooKeeper's is outdated, so [`fence`] keeps ZooKeeper from starting on it. A marker file records
+//! the migration: if this server's data is lost, it must not migrate again as if nothing had been
+//! written since.
 //!
-//! `quorate export` gives the data back to ZooKeeper. The next start finds out whether ZooKeeper has written
-//! since, and then goes on from there. The zxids tell: they never go back, in either direction.
+//! `quorate export` hands the data back to ZooKeeper. The next startup checks whether ZooKeeper has
+//! written since, and if so migrates again. The check compares zxids, which never decrease across a
+//! migration or an export.
 //!
 //! ZooKeeper may also have run again without an export, where there was no fence: see [`Resumed`].
 
@@ -35,25 +37,27 @@ use crate::storage::set_aside::ASIDE;
 use crate::storage::{DataDir, Identity, StorageError, file};
 use crate::system::{platform, tasks};
 
-/// The mark. It ends with a zxid: files of ZooKeeper's from there on come from data that were given back to it.
+/// The marker file. It ends with a zxid: ZooKeeper files from that zxid on derive from exported
+/// data.
 const MARK: &str = "taken-over-from-zookeeper";
-/// Stands in the mark after an export.
+/// Appears in the marker after an export.
 const GIVEN_BACK: &str = "given back";
-/// Comes before this server's own last zxid at the time of an export.
+/// Precedes this server's last zxid at the time of an export.
 const OWN_LAST: &str = "until ";
-/// Comes before the zxid up to which ZooKeeper's data were taken over.
+/// Precedes the zxid up to which ZooKeeper's data was migrated.
 const TAKEN_UPTO: &str = "up to ";
-/// Stands in the mark if its writer never continues past ZooKeeper's later writes, which earlier releases did.
+/// Appears in the marker if the release that wrote it never continues past ZooKeeper's later
+/// writes. Earlier releases did.
 const CHECKED: &str = "Every start checks for later writes by ZooKeeper.";
-/// From here on, loading takes long enough to say how far it is.
+/// The data size from which loading takes long enough to log its progress.
 const LARGE_BYTES: u64 = 256 << 20;
 
-/// What to do where a part of ZooKeeper's data was missing at the first start.
+/// Advice for when part of ZooKeeper's data was missing at the first startup.
 const TO_BEGIN_AGAIN: &str = "to migrate all of ZooKeeper's data: stop this server before clients write (their writes would be lost), \
      mount the log volume or set dataLogDir, move everything except version-2* and myid out of dataDir and \
      dataLogDir, and restart";
 
-/// Why ZooKeeper's data are not taken over. Nothing was changed.
+/// Why ZooKeeper's data was not migrated. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
     #[error(
@@ -62,7 +66,7 @@ pub enum TakeoverError {
          quorate.ignoreZookeeperData=true in zoo.cfg)"
     )]
     Load(#[from] LoadError),
-    /// What was written after its last snapshot would be lost.
+    /// The transaction log is missing, so writes after the last snapshot would be lost.
     #[error(
         "found ZooKeeper snapshots in {}, but the transaction log is not in {}: mount the log volume there, or \
          set dataLogDir as it was for ZooKeeper (ZOO_DATA_LOG_DIR in a container); only if ZooKeeper never wrote a log, or if losing all later \
@@ -71,14 +75,14 @@ pub enum TakeoverError {
         data_dir.display(), log_dir.display(), count(*znodes)
     )]
     LogElsewhere {
-        /// Where the snapshots are.
+        /// The directory with the snapshots.
         data_dir: PathBuf,
-        /// Where the log is not.
+        /// The directory in which the log was expected.
         log_dir: PathBuf,
-        /// What the snapshot has, if it can be read. `Some(0)` if that is nothing of clients'.
+        /// The snapshot's znode count, if it is readable. `Some(0)` if it has no client znodes.
         znodes: Option<u64>,
     },
-    /// See the module's header.
+    /// This server's data was lost after a migration: see the module documentation.
     #[error(
         "the data that this server wrote after migrating from ZooKeeper is missing: put its files back, or \
          restore a backup; only if losing all of it is acceptable, migrate ZooKeeper's old data again by \
@@ -86,18 +90,18 @@ pub enum TakeoverError {
         mark.display()
     )]
     Stale {
-        /// The file that says so.
+        /// The marker file that records the migration.
         mark: PathBuf,
     },
-    /// For [`crate::Server`], which begins anew then.
+    /// ZooKeeper has written since an export. [`crate::Server`] handles this by migrating again.
     #[error("ZooKeeper has run on this server's exported data and written up to zxid {last_zxid}")]
     WentOn {
         /// ZooKeeper's last write, as far as known.
         last_zxid: Zxid,
-        /// The last write that was given back, if it was from here.
+        /// The last exported write, if this server did the export.
         since: Option<Zxid>,
     },
-    /// Nobody but an operator can choose.
+    /// The two histories have diverged, and an operator must choose one.
     #[error(
         "both ZooKeeper and this server have written since the migration or export: ZooKeeper up to at least \
          {zookeeper}, this server up to {own}; to keep ZooKeeper's data, move everything except myid and version-2* out of {} \
@@ -109,22 +113,22 @@ pub enum TakeoverError {
         zookeeper: Zxid,
         /// This server's last write.
         own: Zxid,
-        /// Where both are.
+        /// The directory that holds both.
         data_dir: PathBuf,
     },
-    /// A process has its log open for writing, or its files grow while they are read.
+    /// A process has ZooKeeper's log open for writing, or the files grow while they are read.
     #[error(
         "ZooKeeper is still running on {}: stop it first if this server replaces it; otherwise give this server \
          another dataDir",
         folder.display()
     )]
     Running {
-        /// Its `dataDir`.
+        /// ZooKeeper's `dataDir`.
         folder: PathBuf,
     },
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The mark was changed.
+    /// The marker file cannot be parsed.
     #[error("the migration marker {} is not valid: restore it from a backup, or delete it to migrate ZooKeeper's \
          data again", mark.display())]
     Mark {
@@ -133,35 +137,37 @@ pub enum TakeoverError {
     },
 }
 
-/// What ZooKeeper has left in a server's directories.
+/// The data that ZooKeeper has left in a server's directories.
 #[derive(Debug, Default)]
 pub(crate) enum ZookeeperData {
-    /// No data, or none that anybody has written.
+    /// No data, or data that was never written to.
     #[default]
     None,
-    /// Data to go on from. Any data of this server's own stay in place, unused, until an ensemble begins with these.
+    /// Data to migrate. Any data of this server's own stays in place, unused, until an ensemble is
+    /// bootstrapped from ZooKeeper's.
     Left(Box<Takeover>),
-    /// Data that this server once went on from, which makes them old.
+    /// Data that this server has already migrated, and that is therefore outdated.
     Stale { mark: PathBuf },
-    /// There are data of this server's own as well, and ZooKeeper has got to this zxid. The mark says whether it has
-    /// gone on from them. Without one that is to be seen by where they end.
+    /// This server has its own data too, and ZooKeeper has reached `newest`. A marker means that
+    /// ZooKeeper continued from this server's data. Without one, their last zxids decide.
     Later { newest: Zxid, mark: Option<Mark> },
-    /// This server's own data were given back to ZooKeeper, which has not gone on from them here.
+    /// This server's data was exported, and ZooKeeper has not continued from it in this directory.
     GivenBack,
-    /// etcd has left data instead.
+    /// The data is etcd's instead.
     Etcd(EtcdData),
 }
 
-/// What the mark says.
+/// The parsed marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// Files of ZooKeeper's from here on are new.
+    /// ZooKeeper files from this zxid on are new.
     first_new: Zxid,
-    /// Whether all before was given back, and not only taken over.
+    /// Whether the marker records an export rather than a migration.
     is_given_back: bool,
-    /// How far ZooKeeper's files went when they were taken over. Earlier versions did not write that.
+    /// The last zxid of ZooKeeper's files at the migration. Earlier versions did not record it.
     taken_upto: Option<Zxid>,
-    /// This server's last zxid when it was given back. Earlier versions exported with that zxid, and did not write it.
+    /// This server's last zxid at the export. Earlier versions exported with that zxid, and did not
+    /// record it.
     own_last: Option<Zxid>,
     /// See [`CHECKED`].
     is_checked: bool,
@@ -170,7 +176,7 @@ pub(crate) struct Mark {
 /// ZooKeeper has run on its own files after the migration, and its clients have written.
 #[derive(Debug)]
 pub(crate) enum Resumed {
-    /// No client has written to this server's data, so ZooKeeper's replace them.
+    /// No client has written to this server's data, so ZooKeeper's data replaces it.
     Newer {
         /// The last zxid that the migration included.
         since: Zxid,
@@ -207,12 +213,12 @@ impl Resumed {
                 ))));
             }
         };
-        // Whoever opens damaged data reports that.
+        // Damage is reported later, when the data is opened.
         let Ok(legacy) = Legacy::read(own) else {
             return Ok(None);
         };
-        // Times decide only for data that an earlier release has migrated. Those in the logs may come from two machines'
-        // clocks, and a copy changes those of the files, so both must agree.
+        // Timestamps decide only for data that an earlier release migrated. Log timestamps may come
+        // from two machines' clocks, and copying changes file timestamps, so both must agree.
         let is_abandoned = !is_checked
             && legacy.was_used_after(written_ms)
             && last_modified(&folders.logs, is_file_of_log)
@@ -249,7 +255,7 @@ fn last_modified(directory: &Path, is_selected: impl Fn(&str) -> bool) -> Option
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WentOn {
     pub(crate) last_zxid: Zxid,
-    /// The last write that was exported, if it was from here.
+    /// The last exported write, if this server did the export.
     pub(crate) since: Option<Zxid>,
 }
 
@@ -276,7 +282,7 @@ pub(crate) struct Takeover {
 }
 
 impl ZookeeperData {
-    /// Loads ZooKeeper's data, unless this server's own are the latest.
+    /// Loads ZooKeeper's data, unless this server's own data is the latest.
     ///
     /// # Errors
     ///
@@ -286,7 +292,7 @@ impl ZookeeperData {
         config: &Settings,
         dir: &DataDir,
     ) -> Result<Self, TakeoverError> {
-        // Simulated disks hold nothing of ZooKeeper's.
+        // Simulated disks hold no ZooKeeper data.
         if is_simulated {
             return Ok(Self::None);
         }
@@ -327,7 +333,7 @@ impl ZookeeperData {
         })?
     }
 
-    /// Adds what etcd has left.
+    /// Falls back to etcd's data. Fails if both ZooKeeper's and etcd's would be migrated.
     fn or_etcd(self, config: &Settings, has_own: bool) -> Result<Self, TakeoverError> {
         let data_dir = &config.data_dir;
         if has_own {
@@ -402,12 +408,12 @@ impl ZookeeperData {
         })
     }
 
-    /// The identity of `dir`, unless these data are to replace what it holds.
+    /// The identity of `dir`, unless this data is to replace its contents.
     pub(crate) fn identity_beside(&self, dir: &DataDir) -> Option<Identity> {
         dir.identity().filter(|_| !matches!(self, Self::Left(_)))
     }
 
-    /// What the other servers are told of it.
+    /// The summary of this data that is sent to peers.
     pub(crate) fn history(&self) -> Option<ZookeeperHistory> {
         match self {
             Self::Left(takeover) => Some(takeover.history),
@@ -416,7 +422,7 @@ impl ZookeeperData {
         }
     }
 
-    /// Whether this server may begin a history, alone or with others.
+    /// Checks that this server may bootstrap an ensemble, standalone or with peers.
     ///
     /// # Errors
     ///
@@ -435,11 +441,12 @@ impl ZookeeperData {
             return None;
         };
         let mark = read_mark(mark.parent()?).ok()??;
-        // The mark of ignored data is just above a file's name, which ZooKeeper's old data on a peer can exceed.
+        // The marker for ignored data is just above the zxid in a file's name, which ZooKeeper's
+        // old data on a peer can exceed.
         (mark.taken_upto.is_some() || mark.is_given_back).then_some(mark.first_new)
     }
 
-    /// Returns `None` if this server's own data, which end with `last`, are the latest.
+    /// Returns `None` if this server's own data, which ends with `last`, is the latest.
     pub(crate) fn went_on(&self, last: Zxid) -> Option<WentOn> {
         let Self::Later { newest, mark } = *self else {
             return None;
@@ -451,12 +458,12 @@ impl ZookeeperData {
         })
     }
 
-    /// Where the history begins at the earliest that goes on from these data, here or on another server.
+    /// The lowest first zxid of a history that continues from this data, on any server.
     pub(crate) fn end(&self) -> Zxid {
         zxid_after(self.history().map_or(0, |left| left.accepted_epoch.max(0)))
     }
 
-    /// Takes the data that an ensemble could be founded with.
+    /// Takes the data from which an ensemble can be bootstrapped.
     pub(crate) fn take_source(&mut self) -> Option<(Source, State)> {
         match self {
             Self::Left(it) => Some((it.source, std::mem::replace(&mut it.state, State::new()))),
@@ -516,7 +523,8 @@ fn source_of(restored: &Restored, taken_upto: Option<Zxid>) -> Source {
     }
 }
 
-/// Writes the mark of a founder whose first start was interrupted before it could.
+/// Writes the marker if this server bootstrapped the ensemble but was interrupted before writing
+/// it.
 pub(crate) fn complete_mark(
     config: &Settings,
     origin: Origin,
@@ -572,7 +580,8 @@ fn is_running(folders: &Folders) -> bool {
     platform::has_writer(&folders.logs.join(SUBFOLDER))
 }
 
-/// Notes that ZooKeeper's data in a directory, which end with `last`, are old but for files from `first_new` on.
+/// Records that ZooKeeper's data in `data_dir`, which ends with `last`, is outdated, except for
+/// files from `first_new` on.
 pub(crate) fn note_taken_over(
     data_dir: &Path,
     last: Zxid,
@@ -584,7 +593,7 @@ pub(crate) fn note_taken_over(
     write_mark(data_dir, &text, first_new)
 }
 
-/// Notes that ZooKeeper is about to get this server's data, up to `last`.
+/// Records that this server's data, up to `last`, is about to be exported to ZooKeeper.
 ///
 /// # Errors
 ///
@@ -604,14 +613,14 @@ pub fn note_exported(data_dir: &Path, last: Zxid, exported: Zxid) -> Result<(), 
     write_mark(data_dir, &text, Zxid(exported.0.saturating_add(1)))
 }
 
-/// Notes that all that ZooKeeper has in these directories is not to be gone on from, as an operator has chosen
-/// other data.
+/// Records that ZooKeeper's current data in these directories must not be migrated, because an
+/// operator has chosen other data.
 ///
 /// # Errors
 ///
 /// [`TakeoverError`]: the mark cannot be read or written.
 pub fn ignore(data: &Path, log: &Path) -> Result<(), TakeoverError> {
-    // What cannot be read is ignored, too.
+    // Unreadable data is ignored too.
     let folders = folders(data, log);
     let Ok(Some(newest)) = quorate_zookeeper_files::newest_file(&folders) else {
         return Ok(());
@@ -683,7 +692,7 @@ fn unmigrated_files(folders: &Folders) -> Result<Option<(Zxid, Zxid)>, TakeoverE
         .map(|it| (taken_upto, it)))
 }
 
-/// Whether this server has gone on from ZooKeeper's data, and ZooKeeper has not.
+/// Returns true if this server has migrated ZooKeeper's data, and ZooKeeper has no newer files.
 fn is_old(folders: &Folders) -> Result<bool, TakeoverError> {
     let Some(mark) = read_mark(&folders.data)? else {
         return Ok(false);
@@ -692,11 +701,12 @@ fn is_old(folders: &Folders) -> Result<bool, TakeoverError> {
     Ok(newest.is_none_or(|newest| newest < mark.first_new))
 }
 
-/// Where ZooKeeper has got to, if it has gone on from this server's data, which end with `last`. They are old then.
+/// Returns ZooKeeper's newest zxid if it has continued from this server's data, which ends with
+/// `last` and is then outdated.
 ///
 /// # Errors
 ///
-/// [`TakeoverError`]: a folder cannot be read, or both have been written to.
+/// [`TakeoverError`]: a directory cannot be read, or both have been written to.
 pub fn gone_on(data: &Path, log: &Path, last: Zxid) -> Result<Option<Zxid>, TakeoverError> {
     let own = offline::Folders::beside_a_server(data, log).ok();
     match own.as_ref().map(Resumed::find).transpose()?.flatten() {
@@ -740,7 +750,7 @@ fn load_all(
     Ok(loaded?)
 }
 
-/// How many znodes a snapshot has, for a sentence.
+/// Formats a snapshot's znode count for a message.
 fn count(znodes: Option<u64>) -> String {
     match znodes {
         Some(0) => "no client znodes".to_owned(),
@@ -749,7 +759,8 @@ fn count(znodes: Option<u64>) -> String {
     }
 }
 
-/// What a start would do with ZooKeeper's data, for `quorate check`. `None`: there are none.
+/// Loads the ZooKeeper data that a startup would migrate, for `quorate check`. Returns `None` if
+/// there is none.
 pub(crate) fn preview(
     own: &offline::Folders,
     config: Option<&Settings>,
@@ -762,7 +773,8 @@ pub(crate) fn preview(
     preview_files(&folders, config)
 }
 
-/// Like [`preview`], for a server whose own data end with `last`. `None`: those are the latest.
+/// Like [`preview`], for a server whose own data ends with `last`. Returns `None` if that data is
+/// the latest.
 pub(crate) fn preview_return(
     own: &offline::Folders,
     last: Zxid,
@@ -842,7 +854,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_knows_that_its_data_were_given_back() {
+    fn an_export_is_detected_from_the_marker() {
         let dir = tempfile::tempdir().unwrap();
         let folders = folders(dir.path(), dir.path());
         let found = || ZookeeperData::beside_own(&folders).unwrap();
@@ -854,7 +866,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_mark_of_a_migration_or_an_export_dates_a_rollback() {
+    fn only_migration_and_export_markers_give_a_rollback_zxid() {
         let dir = tempfile::tempdir().unwrap();
         let mark = dir.path().join(MARK);
         let stale = ZookeeperData::Stale { mark };
@@ -869,9 +881,9 @@ mod tests {
         assert_eq!(stale.stale_until(), Some(Zxid(0x108)));
     }
 
-    /// An older version has written it, or this one, and either may read it.
+    /// Either this version or an older one may write the marker, and either may read it.
     #[test]
-    fn a_mark_says_the_same_to_all_versions() {
+    fn the_marker_is_compatible_across_versions() {
         let dir = tempfile::tempdir().unwrap();
         note_taken_over(dir.path(), Zxid(0x1f), Zxid(0x100)).unwrap();
         let text = fs::read_to_string(dir.path().join(MARK)).unwrap();

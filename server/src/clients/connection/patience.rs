@@ -1,6 +1,6 @@
-//! How long a connection waits for its client.
+//! Timeouts of a client connection.
 //!
-//! Moments come in, deadlines and reasons to end come out.
+//! A pure state machine: it takes timestamps, and returns deadlines and disconnect reasons.
 
 use std::time::Duration;
 
@@ -8,30 +8,30 @@ use tokio::time::Instant;
 
 use crate::replica::outbox::Disconnect;
 
-/// A client that does not take this much in this time loses its connection if others wait for room to
-/// be answered.
+/// A client that reads less than `STALL_BYTES` in this time is disconnected if other clients are
+/// waiting for response buffer capacity.
 const STALL: Duration = Duration::from_secs(2);
 const STALL_BYTES: usize = 64 * 1024;
 
-/// How long a server that stops waits for the answers to what it has read from a client: with them
-/// the client knows what became of all it asked for, and loses nothing but the connection.
+/// How long a stopping server waits for the responses to requests that it has already read. With
+/// them, the client knows the outcome of all its requests and loses only the connection.
 const DRAIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    /// By when the client has to have a session.
+    /// The deadline for establishing a session.
     session_by: Option<Instant>,
-    /// Output that the client has not taken yet.
+    /// Output that the client has not read yet.
     output: Option<Output>,
-    /// By when the connection ends, as the server stops.
+    /// The deadline for draining the connection during shutdown.
     drained_by: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Output {
-    /// Since when the client has been watched as it takes it.
+    /// The start of the current measurement window.
     since: Instant,
-    /// How much it has taken since then.
+    /// Bytes that the client has read in this window.
     taken: usize,
 }
 
@@ -44,12 +44,12 @@ impl Patience {
         }
     }
 
-    /// The client has a session, or needs none any more.
+    /// The client has a session, or no longer needs one.
     pub(super) fn on_session(&mut self) {
         self.session_by = None;
     }
 
-    /// There is something for the client to take.
+    /// Output is waiting for the client to read it.
     pub(super) fn on_output(&mut self, now: Instant) {
         self.output = Some(Output {
             since: now,
@@ -63,12 +63,12 @@ impl Patience {
         }
     }
 
-    /// The client has taken all there was.
+    /// The client has read all pending output.
     pub(super) fn on_all_taken(&mut self) {
         self.output = None;
     }
 
-    /// The server stops.
+    /// The server is shutting down.
     pub(super) fn on_stop(&mut self, now: Instant) {
         self.drained_by = Some(now + DRAIN);
     }
@@ -77,14 +77,15 @@ impl Patience {
         self.drained_by.is_some()
     }
 
-    /// When to ask again whether it has [expired](Self::expired).
+    /// When to check again whether the connection has [expired](Self::expired).
     pub(super) fn deadline(&self) -> Option<Instant> {
         let stalled = self.output.map(|output| output.since + STALL);
         let deadlines = [self.session_by, stalled, self.drained_by];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Why the connection ends now, if it does. `is_short`: others wait for room to be answered.
+    /// Returns the reason to disconnect now, if any. `is_short` means that other clients are
+    /// waiting for response buffer capacity.
     pub(super) fn expired(&mut self, now: Instant, is_short: bool) -> Option<Disconnect> {
         if let Some(output) = &mut self.output
             && now >= output.since + STALL
@@ -116,7 +117,7 @@ mod tests {
 
     const HANDSHAKE: Duration = Duration::from_secs(10);
 
-    /// Of a client that has a session.
+    /// The timeouts of a client that has a session.
     fn open(now: Instant) -> Patience {
         let mut patience = Patience::new(now, HANDSHAKE);
         patience.on_session();
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_a_session_is_waited_for_until_the_handshake_timeout() {
+    fn a_client_without_a_session_expires_at_the_handshake_timeout() {
         let now = Instant::now();
         let mut patience = Patience::new(now, HANDSHAKE);
         assert_eq!(patience.deadline(), Some(now + HANDSHAKE));
@@ -136,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_takes_hardly_anything_is_cut_off_only_if_others_wait() {
+    fn a_slow_reader_is_disconnected_only_if_other_clients_wait() {
         let now = Instant::now();
         let mut patience = open(now);
         patience.on_output(now);
         patience.on_taken(STALL_BYTES - 1);
         assert_eq!(patience.deadline(), Some(now + STALL));
         assert_eq!(patience.expired(now + STALL, false), None);
-        // From here on it counts anew.
+        // A new measurement window starts here.
         patience.on_taken(STALL_BYTES);
         assert_eq!(patience.expired(now + 2 * STALL, true), None);
         patience.on_taken(STALL_BYTES - 1);
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_stops_waits_a_moment_for_the_last_answers() {
+    fn shutdown_disconnects_after_the_drain_timeout() {
         let now = Instant::now();
         let mut patience = open(now);
         patience.on_stop(now);

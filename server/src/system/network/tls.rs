@@ -1,8 +1,8 @@
-//! TLS on a TCP connection that its two halves share.
+//! TLS over a TCP connection, shared by the read and write halves.
 //!
-//! The handshake is part of the first reads: whoever serves a connection needs no step for it, and it may
-//! take as long as the client may take for its first words. A socket can also find out from the first byte
-//! whether the client speaks TLS at all.
+//! On the server side, the first reads drive the handshake. Connection handlers therefore need no
+//! separate step for it, and the timeout for the client's first message covers it. A socket can
+//! also detect from the first byte whether the client uses TLS at all.
 
 use std::fmt;
 use std::io::{self, BufRead as _, Read, Write};
@@ -22,14 +22,14 @@ pub use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 /// The first byte of a TLS handshake. As the first byte of a frame's length it would announce 369 MB.
 const HANDSHAKE: u8 = 0x16;
 
-/// What a port does with clients that do not speak TLS.
+/// How a port treats clients that do not use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlainClients {
     Served,
     Refused,
 }
 
-/// One connection.
+/// A TCP connection that may use TLS.
 pub struct TlsSocket {
     tcp: TcpStream,
     state: Mutex<State>,
@@ -37,7 +37,7 @@ pub struct TlsSocket {
 }
 
 enum State {
-    /// Nothing has come yet.
+    /// No byte has arrived yet.
     Undecided(Arc<ServerConfig>, PlainClients),
     Plain,
     Encrypted(Box<Session>),
@@ -45,7 +45,7 @@ enum State {
 
 struct Session {
     tls: Connection,
-    /// Bytes of the last write that were encrypted, and are not all with the system yet.
+    /// Bytes of the last write that were encrypted but not yet fully handed to the kernel.
     unreported: usize,
     /// On a framed connection, the bytes of the current frame that are not encrypted yet.
     frame_left: usize,
@@ -58,7 +58,7 @@ impl fmt::Debug for TlsSocket {
 }
 
 impl TlsSocket {
-    /// The server's side of a connection that was accepted.
+    /// Wraps the server side of an accepted connection.
     pub fn accepted(tcp: TcpStream, config: Arc<ServerConfig>, plain: PlainClients) -> Self {
         Self {
             tcp,
@@ -77,7 +77,8 @@ impl TlsSocket {
         self
     }
 
-    /// The client's side. Resolves when the handshake is done, as far as the client can tell.
+    /// Wraps the client side of a connection. Resolves when the client's part of the handshake is
+    /// complete.
     ///
     /// # Errors
     ///
@@ -101,12 +102,12 @@ impl TlsSocket {
         Ok(socket)
     }
 
-    /// The connection below.
+    /// The underlying TCP stream.
     pub fn tcp(&self) -> &TcpStream {
         &self.tcp
     }
 
-    /// What the other side has shown of itself; `None` before the handshake has ended.
+    /// The remote side's certificate; `None` before the handshake is complete.
     pub fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
         match &*self.state.lock() {
             State::Encrypted(session) => session.tls.peer_certificates()?.first().cloned(),
@@ -114,12 +115,12 @@ impl TlsSocket {
         }
     }
 
-    /// Whether the other side speaks TLS, as far as is known.
+    /// Returns true if the remote side is known to use TLS.
     pub fn is_encrypted(&self) -> bool {
         matches!(&*self.state.lock(), State::Encrypted(_))
     }
 
-    /// As `AsyncRead::poll_read`.
+    /// Like `AsyncRead::poll_read`.
     pub fn poll_read(
         &self,
         context: &mut Context<'_>,
@@ -160,7 +161,7 @@ impl TlsSocket {
         }
     }
 
-    /// The first byte, which stays to be read; `None` if the client has gone.
+    /// Peeks at the first byte. Returns `None` if the client has closed the connection.
     fn poll_first(&self, context: &mut Context<'_>) -> Poll<io::Result<Option<u8>>> {
         let mut first = [0];
         let mut into = ReadBuf::new(&mut first);
@@ -168,9 +169,10 @@ impl TlsSocket {
         Poll::Ready(Ok((bytes > 0).then_some(first[0])))
     }
 
-    /// As `AsyncWrite::poll_write`, but for one thing: after [`Poll::Pending`] the same bytes have to be
-    /// offered again, maybe with more behind them. They are encrypted already, and are reported when the
-    /// system has taken them, so that a client that does not read is noticed as without TLS.
+    /// Like `AsyncWrite::poll_write`, except that after [`Poll::Pending`] the caller must pass the
+    /// same bytes again, optionally followed by more. Those bytes are already encrypted, but count
+    /// as written only once the kernel has accepted them, so that a slow reader is detected just as
+    /// without TLS.
     pub fn poll_write(&self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match &mut *self.state.lock() {
             State::Undecided(..) => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
@@ -187,10 +189,10 @@ impl TlsSocket {
         }
     }
 
-    /// Writes as much as fits; [`io::ErrorKind::WouldBlock`] if nothing does. As with
-    /// [`Self::poll_write`], the same bytes have to be offered again then.
+    /// Writes as much as fits; [`io::ErrorKind::WouldBlock`] if nothing does. In that case the
+    /// caller must pass the same bytes again, as with [`Self::poll_write`].
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        // Whoever tries waits with `poll_write` afterwards, which leaves its own waker.
+        // On `WouldBlock`, the caller waits with `poll_write`, which registers a real waker.
         let mut context = Context::from_waker(Waker::noop());
         match self.poll_write(&mut context, bytes) {
             Poll::Ready(written) => written,
@@ -198,7 +200,7 @@ impl TlsSocket {
         }
     }
 
-    /// Sends what was written. There is something only after a write that was not repeated.
+    /// Flushes encrypted output. Data is pending only after a blocked write that was not retried.
     pub fn poll_flush(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self.state.lock() {
             State::Encrypted(session) => session.poll_flush(&self.tcp, context),
@@ -206,13 +208,13 @@ impl TlsSocket {
         }
     }
 
-    /// Ends the sending direction.
+    /// Shuts down the sending direction.
     pub fn shutdown(&self) {
         if let State::Encrypted(session) = &mut *self.state.lock() {
             session.tls.send_close_notify();
             session.try_flush(&self.tcp);
         }
-        // It may have ended from the other side.
+        // The remote side may have closed the connection already.
         let _ = rustix::net::shutdown(&self.tcp, Shutdown::Write);
     }
 }
@@ -252,8 +254,8 @@ impl Session {
             if self.take_plaintext(into)? {
                 return Poll::Ready(Ok(()));
             }
-            // Only the handshake needs an answer before more can come. What is written later on its own
-            // account goes with the next write, whose waker this must not replace.
+            // Only the handshake must flush before more can arrive. Records that TLS generates
+            // later go out with the next write, whose waker must not be replaced here.
             match self.tls.is_handshaking() {
                 true => ready!(self.poll_flush(tcp, context))?,
                 false => self.try_flush(tcp),
@@ -264,8 +266,8 @@ impl Session {
         }
     }
 
-    /// Copies what is decrypted. Returns whether a read is answered by that: with bytes, or as the other
-    /// side has ended the connection.
+    /// Copies decrypted bytes. Returns true if that completes the read, with data or at the end of
+    /// the stream.
     fn take_plaintext(&mut self, into: &mut ReadBuf<'_>) -> io::Result<bool> {
         let before = into.filled().len();
         let mut reader = self.tls.reader();
@@ -278,7 +280,7 @@ impl Session {
                     bytes
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                // Many clients end the connection without saying so in TLS, and frames have lengths.
+                // Many clients close without `close_notify`. Frame lengths still reveal truncation.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(true),
                 Err(error) => return Err(error),
             };
@@ -287,7 +289,8 @@ impl Session {
         Ok(into.filled().len() > before)
     }
 
-    /// Reads from the socket, and decrypts. Returns how many bytes came; none at the end.
+    /// Reads from the socket and decrypts. Returns the number of bytes read, or 0 at the end of the
+    /// stream.
     fn poll_receive(
         &mut self,
         tcp: &TcpStream,
@@ -298,7 +301,7 @@ impl Session {
             match self.tls.read_tls(&mut Socket(tcp)) {
                 Ok(bytes) => {
                     if let Err(error) = self.tls.process_new_packets() {
-                        // The other side learns why.
+                        // Send the alert, so that the remote side learns the reason.
                         self.try_flush(tcp);
                         return Poll::Ready(Err(disagreement(error)));
                     }
@@ -362,7 +365,7 @@ impl Session {
         Poll::Ready(Ok(()))
     }
 
-    /// Sends what can be sent without waiting.
+    /// Sends as much as possible without waiting.
     fn try_flush(&mut self, tcp: &TcpStream) {
         while self.tls.wants_write() {
             if self.tls.write_tls(&mut Socket(tcp)).is_err() {
@@ -372,7 +375,7 @@ impl Session {
     }
 }
 
-/// The system's socket, for the library that reads and writes without waiting.
+/// Adapts the TCP stream to the non-blocking `Read` and `Write` calls of rustls.
 struct Socket<'a>(&'a TcpStream);
 
 impl Read for Socket<'_> {
@@ -395,15 +398,15 @@ impl Write for Socket<'_> {
     }
 }
 
-/// One side does not accept the other: see [`is_refusal`].
+/// An error for a TLS rejection by either side: see [`is_refusal`].
 fn refused(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-/// As [`refused`], for what the library says.
+/// Like [`refused`], for an error from rustls.
 fn disagreement(error: rustls::Error) -> io::Error {
     match error {
-        // Java keeps its certificate back if the server names other authorities than its own.
+        // Java sends no certificate if the server does not list the CA that issued it.
         rustls::Error::NoCertificatesPresented => refused(
             "the remote side presented no certificate: it has none, or none issued by a CA in the trust store",
         ),
@@ -431,7 +434,7 @@ fn is_about_certificate(alert: AlertDescription) -> bool {
     )
 }
 
-/// Whether a connection has ended because its two sides do not agree on TLS, not because it was lost.
+/// Returns true if a connection failed because of a TLS rejection rather than a network failure.
 pub fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
