@@ -1,13 +1,13 @@
-//! A network of byte streams with latency, in which ways can be blocked, slowed down and torn.
+//! A simulated network of byte streams with latency. Each way (one direction between two nodes) can be
+//! blocked or slowed, and connections can be reset.
 //!
-//! It behaves as TCP does to those above it: bytes of one connection arrive in order, once, or the
-//! connection breaks. What is lost on the way is sent again later, so loss is delay; a way that stays
-//! blocked ends a connection for a sender that has asked for it ([`SimulatedStream::give_up_after`]),
-//! and nobody else notices. Packets of different connections overtake each other. A host that is killed
-//! has its connections reset; one whose power is cut says nothing, and whoever still talks to it finds
-//! out when it is back.
+//! Connections behave like TCP: bytes arrive once and in order, or the connection breaks. Lost segments are
+//! retransmitted, so loss appears as delay. A way that stays blocked breaks a connection only for a sender
+//! that has set a timeout ([`SimulatedStream::give_up_after`]); the receiver does not notice. Segments of
+//! different connections can be reordered. Killing a process resets its connections. A power cut sends
+//! nothing, and peers that keep sending get a reset once the host is back.
 //!
-//! All is decided by one generator, in the order of events, and every delivery goes into the trace.
+//! One random generator makes all decisions in event order, and every delivery is recorded in the trace.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -31,27 +31,27 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::link::{Link, LinkFaults};
 use crate::trace::Trace;
 
-/// Who is on the network: servers by their ids, clients from [`FIRST_CLIENT`] on.
+/// A host on the network. Servers use their IDs, and clients are numbered from [`FIRST_CLIENT`].
 pub type Node = u32;
-/// From one node to another.
+/// One direction between two nodes: (sender, receiver).
 pub type Way = (Node, Node);
 
-/// The first number of a client's host.
+/// The lowest node number of a client.
 pub const FIRST_CLIENT: Node = 100;
 
-/// One direction of a connection holds so much before its writer has to wait.
+/// The bytes that one direction of a connection buffers before the writer blocks.
 const WINDOW: usize = 256 << 10;
 /// The largest segment on a link with limited bandwidth, so that a large write arrives gradually.
 const PACED_SEGMENT: usize = 8 << 10;
-/// After so long a lost segment is sent again.
+/// The range of delays before a lost segment is retransmitted.
 const RESEND_MS: (u64, u64) = (200, 1000);
 
-/// How the network fares, drawn for each run.
+/// Network conditions, drawn for each run.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
-    /// One way, in milliseconds; 0 is less than one.
+    /// The range of one-way latencies in milliseconds. 0 means less than one.
     pub latency_ms: (u64, u64),
-    /// How often a segment is lost, and so late.
+    /// The probability that a segment is lost, and therefore delayed.
     pub loss: f64,
 }
 
@@ -82,7 +82,7 @@ fn node_of(address: IpAddr) -> Option<Node> {
     }
 }
 
-/// The ways between a node and others, there and back.
+/// The ways between `node` and `others`, in both directions.
 pub fn ways_between(node: Node, others: impl IntoIterator<Item = Node>) -> Vec<Way> {
     let others = others.into_iter().filter(|other| *other != node);
     others
@@ -90,7 +90,7 @@ pub fn ways_between(node: Node, others: impl IntoIterator<Item = Node>) -> Vec<W
         .collect()
 }
 
-/// All of it. Clones are the same network.
+/// The simulated network. Clones share their state.
 #[derive(Clone)]
 pub struct SimNetwork(Arc<Mutex<Wires>>);
 
@@ -98,13 +98,13 @@ struct Wires {
     random: SmallRng,
     trace: Trace,
     weather: Weather,
-    /// Ways that let nothing through.
+    /// Ways that deliver nothing.
     blocked: BTreeSet<Way>,
     /// Ways on which connections are refused.
     refused: BTreeSet<Way>,
     /// Ways on which connection requests get no response.
     filtered: BTreeSet<Way>,
-    /// Ways that are slow, with what that adds.
+    /// The extra latency of slow ways.
     slow: BTreeMap<Way, Duration>,
     links: BTreeMap<Way, Link>,
     /// The next connection that carries these bytes on this way stops delivering.
@@ -112,42 +112,42 @@ struct Wires {
     /// The time after which a firewall on a way forgets an idle connection.
     idle_limits: BTreeMap<Way, Duration>,
     listeners: BTreeMap<SocketAddr, Listening>,
-    /// The name service: what each name has meant, the last of them now.
+    /// The nodes that each name has resolved to. The last one is current.
     names: BTreeMap<String, Vec<Node>>,
     name_services: BTreeMap<Node, NameService>,
-    /// Addresses that lead to another one.
+    /// Maps a dialled address to the address that it reaches.
     redirected: BTreeMap<SocketAddr, SocketAddr>,
-    /// Where connections were begun to, and from where.
+    /// The source and destination of each connection attempt.
     dialled: BTreeSet<(Node, SocketAddr)>,
     connections: BTreeMap<u64, Connection>,
-    /// Numbers connections, listeners, ports and what is due.
+    /// The counter that numbers connections, listeners, ports and scheduled events.
     next: u64,
-    /// Connections to look at, and when.
+    /// Connections to process, ordered by due time.
     due: BTreeMap<(Instant, u64), u64>,
-    /// Wakes the one who delivers, as something is due earlier than before.
+    /// Wakes the delivery task when an event is scheduled before all others.
     earlier: Arc<Notify>,
 }
 
-/// A listening socket and the connections that wait at it, with where they come from.
+/// A listening socket and its backlog of connections, with their source addresses.
 struct Listening {
     number: u64,
-    /// On the loopback interface: for programs of the same machine.
+    /// Bound to loopback, and so reachable only from the same node.
     is_local: bool,
     waiting: VecDeque<(u64, SocketAddr)>,
     acceptor: Option<Waker>,
 }
 
 struct Connection {
-    /// Of who has connected, then of who has accepted.
+    /// The connecting side, then the accepting side.
     sides: [Side; 2],
-    /// When the request for it arrives, and where, until it has been answered.
+    /// The arrival time and destination of the connection request, while it is pending.
     requested: Option<(Instant, SocketAddr)>,
     /// When it last carried a segment; `None` once a firewall has forgotten it.
     active_at: Option<Instant>,
 }
 
 impl Connection {
-    /// One side, and the one that it talks to.
+    /// Returns `side` and its peer.
     fn facing(&mut self, side: usize) -> (&mut Side, &mut Side) {
         let [one, other] = &mut self.sides;
         match side {
@@ -160,9 +160,9 @@ impl Connection {
 #[derive(Default)]
 struct Side {
     node: Node,
-    /// Arrived and not read.
+    /// Bytes that have arrived and are not yet read.
     inbox: VecDeque<u8>,
-    /// On their way to this side, with the time of their arrival.
+    /// Segments in flight to this side, with their arrival times.
     flying: VecDeque<(Instant, Segment)>,
     /// Bytes that were sent to this side and are not read.
     unread: usize,
@@ -170,16 +170,16 @@ struct Side {
     ended: bool,
     /// This side will send no more.
     has_shut_down: bool,
-    /// Somebody holds it, or will accept it.
+    /// A program owns this side, or it is in a listener's backlog.
     is_held: bool,
     broken: Option<io::ErrorKind>,
-    /// Waits for something to read, or for the connection to come about.
+    /// The task waiting for data, or for the connection to be established.
     reader: Option<Waker>,
-    /// Waits for room on the way to the other side.
+    /// The task waiting for space in the send window.
     writer: Option<Waker>,
     /// Bytes for this side are acknowledged and discarded.
     is_swallowed: bool,
-    /// How long its bytes may stay untaken.
+    /// How long sent bytes may stay undelivered before the connection times out.
     patience: Option<Duration>,
 }
 
@@ -208,7 +208,7 @@ fn wake(waker: &mut Option<Waker>) {
 }
 
 impl SimNetwork {
-    /// A network on which nobody is yet. Drive it with [`SimNetwork::run`].
+    /// Creates an empty network. Drive it with [`SimNetwork::run`].
     pub fn new(seed: u64, weather: Weather, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(Wires {
             random: SmallRng::seed_from_u64(seed),
@@ -239,7 +239,7 @@ impl SimNetwork {
         Arc::new(Nic { node, network })
     }
 
-    /// Delivers what is due, for ever.
+    /// Delivers segments as they become due. Never returns.
     pub async fn run(self) {
         let earlier = Arc::clone(&self.0.lock().earlier);
         loop {
@@ -253,12 +253,12 @@ impl SimNetwork {
         }
     }
 
-    /// Lets nothing through on these ways.
+    /// Blocks all traffic on these ways.
     pub fn block(&self, ways: &[Way]) {
         self.0.lock().blocked.extend(ways);
     }
 
-    /// Lets everything through again where that is to be free.
+    /// Removes blocks and filters from the ways that match `is_free`.
     pub fn unblock(&self, is_free: impl Fn(&Way) -> bool) {
         let mut wires = self.0.lock();
         wires.blocked.retain(|way| !is_free(way));
@@ -269,14 +269,15 @@ impl SimNetwork {
         }
     }
 
-    /// Tears the connections between two nodes, and has new ones from one to the other refused, as a firewall does.
+    /// Resets the connections between two nodes and refuses new ones from `from` to `to`, as a firewall
+    /// does.
     pub fn refuse(&self, from: Node, to: Node) {
         self.0.lock().refused.insert((from, to));
         self.reset(from, to);
     }
 
-    /// Tears the connections that `from` has opened to `to`, and leaves its new ones without a response. Connections that
-    /// `to` opens are unaffected.
+    /// Resets the connections that `from` has opened to `to`, and leaves its new ones without a response.
+    /// Connections that `to` opens are unaffected.
     pub fn filter(&self, from: Node, to: Node) {
         let mut wires = self.0.lock();
         wires.filtered.insert((from, to));
@@ -323,7 +324,7 @@ impl SimNetwork {
         services.extend(fault.map(|fault| (node, fault)));
     }
 
-    /// Adds to the latency of these ways; nothing, if `None`.
+    /// Sets the extra latency of these ways. `None` removes it.
     pub fn slow_down(&self, ways: &[Way], by: Option<Duration>) {
         let slow = &mut self.0.lock().slow;
         slow.retain(|way, _| !ways.contains(way));
@@ -356,7 +357,7 @@ impl SimNetwork {
         self.0.lock().weather.loss = loss;
     }
 
-    /// Tears the connections between two nodes, as a middlebox that has lost its state does.
+    /// Resets the connections between two nodes, as a middlebox that has lost its state does.
     pub fn reset(&self, one: Node, other: Node) {
         for connection in self.0.lock().connections.values_mut() {
             let nodes = [connection.sides[0].node, connection.sides[1].node];
@@ -368,8 +369,8 @@ impl SimNetwork {
         }
     }
 
-    /// Takes a node off the network before its programs are dropped. `loud`: its connections are reset,
-    /// as its kernel would do; otherwise nobody is told.
+    /// Takes a node off the network before its programs are dropped. If `loud`, its connections are reset,
+    /// as its kernel would do. Otherwise its peers are not notified.
     pub fn take_down(&self, node: Node, loud: bool) {
         let mut wires = self.0.lock();
         let is_own = |address: &SocketAddr, _: &mut _| node_of(address.ip()) == Some(node);
@@ -389,7 +390,7 @@ impl SimNetwork {
         }
     }
 
-    /// Makes a name mean a node, whatever it meant before.
+    /// Makes `name` resolve to `node`, replacing any earlier mapping.
     pub fn set_name(&self, name: &str, node: Node) {
         let names = &mut self.0.lock().names;
         names.entry(name.to_owned()).or_default().push(node);
@@ -403,14 +404,14 @@ impl SimNetwork {
             .insert(address, to.unwrap_or(address));
     }
 
-    /// Whether a host's name or address means this address, or has meant it.
+    /// Whether `host`, a name or an address, resolves or has ever resolved to `address`.
     pub fn has_meant(&self, host: &str, address: IpAddr) -> bool {
         let wires = self.0.lock();
         let mut nodes = wires.names.get(host).into_iter().flatten();
         host.parse() == Ok(address) || nodes.any(|node| address_of(*node) == address)
     }
 
-    /// Where connections were begun to since the last time, and from where.
+    /// Returns the source and destination of each connection attempt since the last call.
     pub fn take_dialled(&self) -> BTreeSet<(Node, SocketAddr)> {
         std::mem::take(&mut self.0.lock().dialled)
     }
@@ -422,7 +423,7 @@ impl Wires {
         self.next
     }
 
-    /// Has a connection looked at.
+    /// Schedules a connection for processing at `at`.
     fn schedule(&mut self, at: Instant, connection: u64) {
         let first = self.due.keys().next().map(|(first, _)| *first);
         let number = self.number();
@@ -432,7 +433,7 @@ impl Wires {
         }
     }
 
-    /// How long something takes.
+    /// Draws the transit time of one segment.
     fn travel_time(&mut self, way: Way) -> Duration {
         if way.0 == way.1 {
             return Duration::ZERO;
@@ -458,7 +459,7 @@ impl Wires {
             return;
         }
         if connection.sides[side].broken.is_some() {
-            // A machine that is there again knows nothing of the connection, and says so.
+            // A restarted machine does not know the connection and responds with a reset.
             if !matches!(segment, Segment::Reset) && self.is_up(way.1) {
                 self.send(id, 1 - side, Segment::Reset);
             }
@@ -499,14 +500,13 @@ impl Wires {
         }
     }
 
-    /// Whether there is a kernel that answers. Clients' machines never fail.
+    /// Whether the node's kernel responds. Client machines never fail.
     fn is_up(&self, node: Node) -> bool {
         let mut listeners = self.listeners.keys();
         node >= FIRST_CLIENT || listeners.any(|address| node_of(address.ip()) == Some(node))
     }
 
-    /// Hands over what has arrived at one side. Where nothing gets through, the other side may lose its
-    /// patience.
+    /// Delivers the segments that have arrived at one side. If the way is blocked, the sender may time out.
     fn arrive(&mut self, id: u64, side: usize) {
         let now = Instant::now();
         let Some(connection) = self.connections.get_mut(&id) else {
@@ -569,7 +569,7 @@ impl Wires {
         self.forget_if_over(id);
     }
 
-    /// A request for a connection may have arrived where it was sent.
+    /// Accepts or refuses a connection request, if it has arrived.
     fn answer_request(&mut self, id: u64) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -589,7 +589,7 @@ impl Wires {
             Some(listening) => {
                 self.trace.note_delivery(from, to, b"connect");
                 server.is_held = true;
-                // Any port that is nobody's at the moment.
+                // An ephemeral port that is currently unused.
                 let port = 10_000 + u16::try_from(id % 50_000).unwrap_or(0);
                 let peer = SocketAddr::new(address_of(from), port);
                 listening.waiting.push_back((id, peer));
@@ -603,7 +603,7 @@ impl Wires {
         }
     }
 
-    /// Delivers what is due, and says when the next thing is.
+    /// Delivers everything that is due, and returns the time of the next event.
     fn deliver_due(&mut self) -> Option<Instant> {
         let now = Instant::now();
         while let Some(entry) = self.due.first_entry() {
@@ -629,7 +629,7 @@ impl Wires {
     }
 }
 
-/// One node's way onto the network.
+/// One node's network interface.
 struct Nic {
     node: Node,
     network: SimNetwork,
@@ -642,7 +642,7 @@ impl fmt::Debug for Nic {
 }
 
 impl Nic {
-    /// Asks the name service for the address of `host:port`.
+    /// Resolves `host:port` with the name service.
     fn look_up(&self, address: &str) -> Option<SocketAddr> {
         let (host, port) = address.rsplit_once(':')?;
         let wires = self.network.0.lock();
@@ -706,7 +706,7 @@ impl Network for Nic {
 
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
-            // As Linux takes them.
+            // Linux treats both as the local host.
             let is_here = address.ip().is_loopback() || address.ip().is_unspecified();
             let dialled = match is_here {
                 true => SocketAddr::new(address_of(self.node), address.port()),
@@ -722,7 +722,7 @@ impl Network for Nic {
                 wires.dialled.insert((self.node, dialled));
                 let (there, back) = ((self.node, to), (to, self.node));
                 let at = Instant::now() + wires.travel_time(there) + wires.travel_time(back);
-                // Nobody holds the other side as yet.
+                // The accepting side has no owner yet.
                 let sides = [(self.node, true), (to, false)].map(|(node, is_held)| Side {
                     node,
                     is_held,
@@ -749,7 +749,7 @@ impl Network for Nic {
     }
 }
 
-/// A listening socket, as a program holds it.
+/// A program's handle to a listening socket.
 struct ListeningEnd {
     network: SimNetwork,
     address: SocketAddr,
@@ -797,7 +797,7 @@ impl Drop for ListeningEnd {
     }
 }
 
-/// One side of a connection, as a program holds it.
+/// A program's handle to one side of a connection.
 struct End {
     network: SimNetwork,
     connection: u64,
@@ -805,14 +805,14 @@ struct End {
 }
 
 impl Wires {
-    /// A side that somebody holds, and the one that it talks to.
+    /// Returns the side that `end` owns, and its peer.
     fn held(&mut self, end: &End) -> (&mut Side, &mut Side) {
         let connection = self.connections.get_mut(&end.connection);
         let connection = connection.expect("a connection is there for as long as it is held");
         connection.facing(end.side)
     }
 
-    /// A side sends no more.
+    /// Shuts down a side for writing.
     fn shut_down(&mut self, id: u64, side: usize) {
         if let Some(connection) = self.connections.get_mut(&id) {
             let this = &mut connection.sides[side];
@@ -822,17 +822,17 @@ impl Wires {
         }
     }
 
-    /// Nobody holds a side any more.
+    /// Closes a side that its owner has dropped.
     fn let_go(&mut self, id: u64, side: usize) {
         self.shut_down(id, side);
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };
-        // Nobody waits any more for a connection that has not come about.
+        // Cancel the connection request if it is still pending.
         connection.requested = None;
         let this = &mut connection.sides[side];
         this.is_held = false;
-        // What was not read is answered with a reset, as by a kernel.
+        // Closing with unread data sends a reset, as a kernel does.
         if !this.inbox.is_empty() && this.broken.is_none() {
             this.inbox.clear();
             self.send(id, 1 - side, Segment::Reset);

@@ -1,5 +1,5 @@
-//! The plan of a run: drawn from its seed, swarm style. Each class of faults is on or off for a whole run
-//! and has a rate of its own; a run with everything on would be average everywhere and extreme nowhere.
+//! The plan of a run, drawn from its seed as in swarm testing. Each fault class is on or off for the whole
+//! run and has its own rate, because runs with every class enabled would rarely reach extreme states.
 
 use quorate_checker::history::Fault;
 use rand::rngs::SmallRng;
@@ -12,7 +12,7 @@ use crate::network::Weather;
 pub struct Settings {
     pub servers: u64,
     pub tick_ms: u32,
-    /// A snapshot is due after so many entries: few, so that rare paths are common.
+    /// The number of entries between snapshots. Usually small, so that rare paths run often.
     pub snapshot_entries: u64,
     pub log_segment_bytes: u64,
     pub linearizable_reads: bool,
@@ -29,23 +29,23 @@ quorate_checker::listed! {
     /// A class of faults.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum FaultClass {
-        /// A process is killed; its machine lives on.
+        /// A process is killed while its machine keeps running.
         Kill = "kill",
-        /// A machine loses its power, and what was not synced.
+        /// A machine loses power, and with it all unsynced data.
         PowerCut = "power_cut",
-        /// Several, or all, at once.
+        /// Several or all machines lose power simultaneously.
         PowerCutOfMany = "power_cut_of_many",
-        /// A process stands still.
+        /// A process is paused.
         Freeze = "pause",
-        /// A server is stopped in order and started again.
+        /// A server is stopped gracefully and restarted.
         Restart = "restart",
-        /// Servers are parted, one way or both, in some shape.
+        /// Servers are partitioned, in one or both directions, in a random topology.
         Partition = "partition",
-        /// Connections are torn.
+        /// Connections are reset.
         Reset = "reset",
-        /// A way is slow.
+        /// A network path has extra latency.
         Slow = "slow_network",
-        /// Packets are lost, so late.
+        /// Packets are lost, and therefore delayed.
         Loss = "loss",
         /// A disk hangs.
         DiskHangs = "disk_hangs",
@@ -57,42 +57,42 @@ quorate_checker::listed! {
         WriteFails = "write_fails",
         /// A bit on a disk flips while its server is down.
         BitFlip = "bit_flip",
-        /// A disk is lost with all it holds.
+        /// A disk is lost with all its data.
         DiskLost = "disk_lost",
         /// A wall clock jumps.
         ClockJump = "clock_jump",
-        /// Clients are cut off from a server that the others reach.
+        /// Clients are partitioned from a server that its peers can still reach.
         ClientsCutOff = "clients_cut_off",
     }
 }
 
-/// A whole run.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
     pub settings: Settings,
     pub weather: Weather,
-    /// Classes that are on, each with the mean time between two of them in milliseconds.
+    /// The enabled classes, each with its mean time between faults in milliseconds.
     pub faults: Vec<(FaultClass, u64)>,
-    /// How long faults are made, in milliseconds.
+    /// How long faults are injected, in milliseconds.
     pub faulty_ms: u64,
     /// The longest that a fault lasts, in milliseconds.
     pub fault_ms_max: u64,
-    /// How many services there are on the client crate and its recipes.
+    /// The number of simulated services that use the client crate and its recipes.
     pub services: u32,
 }
 
-/// Services that there are, if there are any: enough for one to hold something, one to wait for it and
-/// one to wait for that.
+/// The number of services in a run that has any: enough for a holder, a waiter and a second waiter queued
+/// behind the first.
 pub const SERVICES: u32 = 3;
-/// One run in so many has some: they are a share of the work, and clients that misbehave find more.
+/// One run in this many has services. They add to the run time, and misbehaving clients find more bugs.
 const SERVICES_EVERY: u32 = 4;
 
 impl Plan {
-    /// The run of a seed.
+    /// Draws the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed ^ 0x9e37_79b9_7f4a_7c15);
-        // Mostly long ones, as they let heartbeats be slow: see below.
+        // Mostly long ticks, which allow slow heartbeats; see below.
         let tick_ms = one_of(
             &mut random,
             &[500, 1000, 2000, 2000, 2000, 2000, 2000, 2000],
@@ -103,9 +103,9 @@ impl Plan {
             snapshot_entries: one_of(&mut random, &[20, 50, 100, 200, 1_000_000]),
             log_segment_bytes: one_of(&mut random, &[16 << 10, 32 << 10, 128 << 10]),
             linearizable_reads: random.random_bool(0.1),
-            // Mostly slow ones: heartbeats are most of what an ensemble does in a simulated second, and
-            // with fewer of them more happens in a second of ours. Where ticks are short, an election would
-            // then take longer than clients may be left without a majority.
+            // Mostly slow heartbeats: they dominate an ensemble's work per simulated second, so fewer of
+            // them speed up the simulation. They scale with the tick, or with short ticks an election would
+            // take longer than clients may be left without a quorum.
             heartbeat_ms: if random.random_bool(0.06) {
                 50
             } else {
@@ -131,7 +131,7 @@ impl Plan {
                 faults.push((class, mean_ms));
             }
         }
-        // A run without faults has its worth, but seldom.
+        // Fault-free runs are useful, but should be rare.
         if faults.is_empty() && !random.random_bool(0.05) {
             faults.push((FaultClass::Kill, 15_000));
             faults.push((FaultClass::Partition, 15_000));
@@ -178,12 +178,12 @@ fn draw_limits(seed: u64) -> Vec<(&'static str, u64)> {
     ranges.map(draw).into()
 }
 
-/// One run in four has.
+/// Whether the run enables the etcd API. One run in four does.
 pub(crate) fn has_etcd(seed: u64) -> bool {
     seed % 4 == 3
 }
 
-/// Any of these.
+/// Picks a random element of `values`.
 pub(crate) fn one_of<T: Copy>(random: &mut SmallRng, values: &[T]) -> T {
     values[random.random_range(0..values.len())]
 }

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use crate::clock::SimClock;
 use crate::disk::SimDisk;
 
-/// How long a server may take to stop in order.
+/// How long a graceful shutdown may take.
 const STOP_PATIENCE: Duration = Duration::from_secs(60);
 
 pub struct Program {
@@ -29,19 +29,19 @@ pub struct Program {
     stop: Option<oneshot::Sender<()>>,
 }
 
-/// How it fares.
+/// The lifecycle state of a program.
 enum Status {
     Starting,
     Up(Arc<Server>),
-    /// It would have exited: with an error, or as asked.
+    /// A real process would have exited, with an error or on request.
     Exited(Result<(), Exit>),
 }
 
-/// Why a server has ended though nobody asked it to.
+/// Why a server exited without being asked to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     pub why: String,
-    /// It did not start, and knew a reason of its own. Otherwise a part of it has failed.
+    /// True if the server refused to start and gave a reason, false if one of its components failed.
     pub is_refusal: bool,
 }
 
@@ -80,7 +80,7 @@ impl Randomness for SeededRandomness {
 }
 
 impl Program {
-    /// Starts a server on a host made of `seed`, with what a machine has for it.
+    /// Starts a server on a host created from `seed`, with a machine's clock, network and disk.
     pub fn start(
         seed: u64,
         config: FullConfig,
@@ -112,22 +112,22 @@ impl Program {
         }
     }
 
-    /// The host that it runs on.
+    /// The host that the program runs on.
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// Asks it to stop in order.
+    /// Requests a graceful shutdown.
     pub fn stop(&mut self) {
         if let Some(stop) = self.stop.take() {
             stop.send(()).ok();
         }
     }
 
-    /// Ends it where it stands.
+    /// Kills the program immediately.
     pub fn kill(self) {
         self.host.kill();
-        // The last handle on the server goes with it.
+        // This drops the last handle to the server.
         *self.status.lock() = Status::Exited(Ok(()));
     }
 
@@ -139,7 +139,7 @@ impl Program {
         }
     }
 
-    /// Its exit, if it has ended.
+    /// The program's result, if it has exited.
     pub fn exited(&self) -> Option<Result<(), Exit>> {
         match &*self.status.lock() {
             Status::Exited(why) => Some(why.clone()),
@@ -180,8 +180,8 @@ pub fn configure(settings: Vec<(&'static str, String)>) -> FullConfig {
     full
 }
 
-/// The program: starts, serves, stops, and starts again where its data give way to another's. What it
-/// returns is what it would exit with.
+/// The program's main function: starts the server, serves and shuts down. Restarts the server when it
+/// must yield to the data of another ensemble. Returns the result that the process would exit with.
 async fn run(
     environment: Environment,
     config: FullConfig,
@@ -190,7 +190,7 @@ async fn run(
 ) -> Result<(), Exit> {
     let stopped = async {
         if stopped.await.is_err() {
-            // The one who could ask is gone: it goes on until it is killed.
+            // The sender was dropped, so run until killed.
             std::future::pending::<()>().await;
         }
     };
@@ -209,7 +209,8 @@ async fn run(
             () = running.gives_way() => true,
         };
         *status.lock() = Status::Starting;
-        // Whoever looks at it just now lets go at once: there is one thread.
+        // The simulation is single-threaded and observers hold the server only briefly, so this is the last
+        // reference.
         let Some(ending) = Arc::into_inner(running) else {
             return Err(Exit::failed(&"somebody holds on to the server"));
         };

@@ -1,7 +1,7 @@
-//! Operators' acts: right ones, hasty ones, half ones, and mistakes.
+//! Operator actions: correct, hasty, incomplete and mistaken ones.
 //!
-//! Acts that destroy data happen only to an ensemble that is well, unless they are meant to destroy; the books
-//! know what may be gone then.
+//! Acts that destroy data are applied only to a healthy ensemble, unless data loss is their purpose. In
+//! that case the books record which writes may be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,58 +15,58 @@ use super::machine::{CommandResult, Habits, Machine, OwnLine};
 use super::operator::Operator;
 use super::triggers::{Moment, members_of};
 
-/// How long an operator waits for an ensemble to be well before the next step.
+/// How long the operator waits for the ensemble to become healthy before the next step.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a server may take to get back what it has lost, and a copy to become an ensemble.
+/// How long a server may take to recover lost data, and a copy to form an ensemble.
 pub(super) const RECOVERY: Duration = Duration::from_secs(60);
-/// After that, everything is on all disks.
+/// Time after which all committed entries have reached every disk.
 pub(super) const SETTLED: Duration = Duration::from_secs(2);
-/// For so long an operator waits for a new leader before the next server is stopped.
+/// How long the operator waits for a new leader before stopping the next server.
 const ELECTION: Duration = Duration::from_secs(10);
 /// With five voters there is a quorum that shares only one server with the first three.
 pub(super) const MEMBERS_MAX: usize = 5;
 
 quorate_checker::listed! {
-    /// One thing that an operator does.
+    /// An operator action.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Act {
-        /// One server after the other, for whatever reason.
+        /// Restarts the servers sequentially.
         RollingRestart,
-        /// All at once, and started again in another order.
+        /// Stops all servers, then starts them in a different order.
         StopAll,
-        /// The same, and all have other addresses then.
+        /// Like `StopAll`, but every server restarts at a new address.
         MoveAll,
-        /// One server gets another address, and all files the new line.
+        /// Moves one server to a new address and updates its line in every configuration file.
         Move,
-        /// A server calls itself something else in its own line.
+        /// Changes the host name that each server uses in its own `server.N` line.
         OwnLine,
-        /// Lines for one more server.
+        /// Adds a server by editing the `server.N` lines.
         Add,
-        /// Lines for one server less.
+        /// Removes a server by editing the `server.N` lines.
         Remove,
-        /// One server becomes three.
+        /// Grows one server to three.
         Grow,
-        /// The same, and the two new ones start while the other is down.
+        /// Like `Grow`, but the two new servers start while the original one is down.
         GrowWhileDown,
-        /// Several become one.
+        /// Shrinks the ensemble to one server.
         Shrink,
         /// A disk is lost.
         Wipe,
-        /// An older copy of a disk is put back.
+        /// Restores an older copy of a disk.
         PutBack,
-        /// A copy of a server is started beside it.
+        /// Starts a clone of a server while the original is running.
         Twin,
-        /// A copy of the ensemble is started as an ensemble of its own.
+        /// Starts a copy of the ensemble as a separate ensemble.
         TestCopy,
         /// All disks but one are lost.
         LoseMajority,
-        /// All data are thrown away, or nearly.
+        /// Discards all data and bootstraps again. One old disk may return later.
         BeginAgain,
         /// A disk is lost while another server is behind.
         WipeWhileBehind,
-        /// A server follows without a vote, or gets one.
+        /// Adds an observer, or promotes one to a voter.
         Observer,
-        /// One file is changed by mistake, and put right.
+        /// Misconfigures one server's file, then corrects it.
         WrongFile,
         /// A client adds a server.
         ReconfigAdd,
@@ -90,11 +90,13 @@ quorate_checker::listed! {
         MemberRemove,
         /// A member is removed, emptied and added again.
         MemberReplace,
-        /// Servers of another ensemble with the same ids answer and call at the members' addresses.
+        /// Servers of another ensemble, with the same IDs, accept and open connections at the members'
+        /// addresses.
         Strangers,
         /// Members lose their disks after membership changes, and start with their original lines or flags.
         OriginalLines,
-        /// One server becomes three while the third, which has begun to join, is away. Then the first stops.
+        /// Grows one server to three while the third, which has begun to join, is unavailable. Then stops
+        /// the first.
         GrowWithoutThird,
     }
 }
@@ -169,7 +171,7 @@ impl Act {
         }
     }
 
-    /// Whether it is done to an ensemble that is well, and that has no other trouble meanwhile.
+    /// Whether the act requires a healthy ensemble and suspends random faults while it runs.
     fn is_for_the_well(self) -> bool {
         matches!(
             self,
@@ -189,7 +191,8 @@ impl Act {
 }
 
 impl Operator {
-    /// Does something that makes sense, and says what. `None`: something that was seen not to work.
+    /// Performs and returns a random applicable act from `wanted`. Returns `None` if no act applies or the
+    /// chosen one was not completed.
     pub async fn act(&mut self, wanted: &[Act]) -> Option<Act> {
         if self.random.random_bool(0.8) {
             self.until_well(PATIENCE).await;
@@ -272,8 +275,8 @@ impl Operator {
         }
     }
 
-    /// Restarts the members one after the other, with the files as they are meant to be; sometimes not
-    /// all of them, and sometimes without a look at the one before.
+    /// Performs a rolling restart with the desired configuration. Sometimes skips members, and sometimes
+    /// does not wait for a restarted member to serve.
     async fn roll(&mut self) {
         let order = self.shuffled();
         let count = match self.random.random_bool(0.15) {
@@ -307,7 +310,7 @@ impl Operator {
         }
     }
 
-    /// Stops all members, in some order.
+    /// Stops all members in random order.
     pub(super) async fn stop_members(&mut self) {
         let all = self.shuffled();
         self.stop_these(&all).await;
@@ -325,7 +328,7 @@ impl Operator {
         self.start_all(&all).await;
     }
 
-    /// Starts members that are down, with the files as they are meant to be.
+    /// Starts stopped members with the desired configuration.
     pub(super) async fn start_all(&mut self, order: &[usize]) {
         for machine in order {
             self.write_file(*machine);
@@ -383,14 +386,14 @@ impl Operator {
         true
     }
 
-    /// Of those that vote.
+    /// The voters' disks.
     fn disks(&self) -> Vec<usize> {
         let voters = self.voters();
         let voters = voters.values();
         voters.map(|it| self.machines[*it].disk_id).collect()
     }
 
-    /// One that votes, and all other members.
+    /// Returns a random voter and the remaining members.
     pub(super) fn one_voter(&mut self) -> (usize, Vec<usize>) {
         let voters = self.voters();
         let mut order = self.shuffled();
@@ -400,7 +403,7 @@ impl Operator {
         (first, order)
     }
 
-    /// Two blank servers beside one that has data.
+    /// Adds two empty servers to a single server that has data.
     async fn grow(&mut self) {
         let (first, observers) = self.one_voter();
         let new = [self.new_member(), self.new_member()];
@@ -417,7 +420,7 @@ impl Operator {
         self.roll_these(&observers, false).await;
     }
 
-    /// Two blank servers start before the one that has data, and must wait for it.
+    /// Starts two empty servers before the one that has data. They must wait for it.
     async fn grow_while_down(&mut self) {
         self.trouble_ms = 0;
         let (first, observers) = self.one_voter();
@@ -436,11 +439,11 @@ impl Operator {
         self.roll_these(&observers, false).await;
     }
 
-    /// Mostly the server that is kept is stopped last, as the manual says: then nothing is lost. Otherwise
-    /// it lacks what the others have confirmed without it.
+    /// Shrinks the ensemble to one server. Usually the survivor is stopped last, as the manual recommends,
+    /// and nothing is lost. Otherwise it lacks the writes that its peers committed without it.
     async fn shrink(&mut self) {
         let (mut left, mut others) = self.one_voter();
-        // Whose disk is empty has nothing to go on with, and people look before they choose.
+        // An operator would not choose a server with an empty disk as the survivor.
         let has_data =
             |it: &Self, machine: usize| it.books.held(it.machines[machine].disk_id).is_anything();
         if !has_data(self, left) {
@@ -457,7 +460,8 @@ impl Operator {
             self.note(&format!("{} is stopped last", self.machines[left].name));
             for (number, machine) in others.iter().enumerate() {
                 self.stop(*machine).await;
-                // One of the rest has to lead, if they can still be an ensemble, and the others have what it has.
+                // If the remaining servers still form a quorum, wait until one leads and has replicated its
+                // log.
                 let rest = &others[number + 1..];
                 let is_led = |it: &Self| it.leads(left) || rest.iter().any(|one| it.leads(*one));
                 self.until(ELECTION, is_led).await;
@@ -474,15 +478,16 @@ impl Operator {
             false => self.wipe(left),
         }
         self.go_on_alone(left).await;
-        // Nobody finds one that calls itself localhost: it warns of that.
+        // A server whose own line says `localhost` is unreachable for its peers, and logs a warning about
+        // that.
         let is_found = self.machines[left].own_line != OwnLine::Localhost;
         if is_found && self.random.random_bool(0.5) && self.is_safe().await {
             self.forget_to_empty(left, &others, is_recovered).await;
         }
     }
 
-    /// Servers that are no members any more run again for a while, with the files and disks that they had.
-    /// After `recover` they are fenced. Otherwise they may serve their own history, which no client is told of.
+    /// Briefly restarts former members with their old files and disks. After `recover` they must be fenced.
+    /// Otherwise they may serve their own history, which no client is directed to.
     async fn forget_to_empty(&mut self, left: usize, others: &[usize], are_fenced: bool) {
         self.note("the others are started again as they were");
         for machine in others {
@@ -501,7 +506,7 @@ impl Operator {
         }
     }
 
-    /// All servers are down, and one of them is all that is left.
+    /// Restarts `machine` as the only member. All servers must be stopped.
     async fn go_on_alone(&mut self, machine: usize) {
         let id = self.id_of(machine).unwrap_or(1);
         self.members = BTreeMap::from([(id, machine)]);
@@ -509,12 +514,13 @@ impl Operator {
         self.retired.clear();
         self.tell_clients();
         self.start_all(&[machine]).await;
-        // Each step is looked at before the next, as the manual says: with other companions in its lines before
-        // it has left the old ones, it would miss those for ever.
+        // Verify each step before the next, as the manual recommends. If the server got lines for new peers
+        // before leaving its old ensemble, it would wait for the old peers forever.
         self.until_well(PATIENCE).await;
     }
 
-    /// Whether data may be destroyed: all is well, and everybody has everything.
+    /// Suspends random faults and returns whether data may be destroyed: the ensemble is healthy and fully
+    /// replicated.
     pub(super) async fn is_safe(&mut self) -> bool {
         self.trouble_ms = 0;
         let is_safe = |it: &Self| it.is_well() && it.has_no_learner();
@@ -523,7 +529,7 @@ impl Operator {
         was_safe && is_safe(self)
     }
 
-    /// Whether no server is waiting for its vote, and no former member still has one.
+    /// Whether no server is waiting for promotion to voter, and no former member still votes.
     fn has_no_learner(&self) -> bool {
         let leader = self.leader().and_then(|it| self.machines[it].server());
         leader.is_some_and(|leader| {
@@ -543,7 +549,7 @@ impl Operator {
         self.restore(machine).await;
     }
 
-    /// A machine that is about to get another disk.
+    /// Stops a machine whose disk is about to be replaced, and records the loss.
     pub(super) async fn lose_disk(&mut self, machine: usize) {
         self.stop(machine).await;
         self.wait(SETTLED).await;
@@ -552,7 +558,7 @@ impl Operator {
             .destroy(&disks, &[self.machines[machine].disk_id]);
     }
 
-    /// Starts it again; whether all are well then.
+    /// Restarts the machine and returns whether the ensemble becomes healthy.
     async fn restore(&mut self, machine: usize) -> bool {
         self.write_file(machine);
         self.start(machine);
@@ -573,7 +579,7 @@ impl Operator {
         let held = self.books.held(self.machines[machine].disk_id);
         self.put_back(machine, &copy);
         let is_well = self.restore(machine).await;
-        // A new leader does not know what the one before had on its disk.
+        // A new leader does not know what its predecessor had on disk.
         let is_older = copy.held != held && !has_led;
         if is_older && is_well && self.incarnation_of(machine) == incarnation {
             let name = &self.machines[machine].name;
@@ -582,14 +588,14 @@ impl Operator {
         true
     }
 
-    /// The incarnation that a member's own state names for it.
+    /// A member's incarnation according to its own state.
     fn incarnation_of(&self, machine: usize) -> Option<u64> {
         let it = &self.machines[machine];
         it.server()?
             .inspect(|state| state.incarnation_of(it.read.id.into()))
     }
 
-    /// A copy of a server, with all its files, runs beside it for a while.
+    /// Briefly runs a clone of a server, with all its files, alongside the original.
     async fn twin(&mut self) {
         let order = self.shuffled();
         let (original, other) = (order[0], order[1]);
@@ -601,7 +607,7 @@ impl Operator {
         self.start(twin);
         self.pause(10).await;
         if self.random.random_bool(0.5) {
-            // An election, in which a server must not vote twice.
+            // Provoke an election, in which a server must not vote twice.
             self.stop(other).await;
             self.pause(5).await;
             self.start(other);
@@ -610,7 +616,7 @@ impl Operator {
         let mut is_noticed = false;
         for _ in 0..10 {
             self.wait(Duration::from_secs(2)).await;
-            // It may also have ended at once, with the reason.
+            // Exiting immediately with an explanation also counts.
             is_noticed |= self.machines[twin].program.is_none()
                 || self.has_said(twin, "two processes run as server");
             if self.serve([&twin, &original]) {
@@ -628,7 +634,7 @@ impl Operator {
         self.stop(twin).await;
     }
 
-    /// Copies of all members, with lines of their own.
+    /// Starts copies of all members as a separate ensemble with its own `server.N` lines.
     async fn test_copy(&mut self) {
         let mut copies = BTreeMap::new();
         for (id, machine) in self.members.clone() {
@@ -648,7 +654,7 @@ impl Operator {
         if !self.until(RECOVERY, |it| it.serve(copies.values())).await {
             self.violation("a copy of the data does not become an ensemble".to_owned());
         }
-        // The one ensemble has an election while the other is there.
+        // Provoke an election in the original ensemble while the copy is running.
         let disturbed = self.shuffled()[0];
         self.stop(disturbed).await;
         self.pause(5).await;
@@ -659,8 +665,8 @@ impl Operator {
         }
     }
 
-    /// All disks but one are lost for good. The others are started with empty ones, to see whether that
-    /// helps, which it must not; then the one that is left begins a new ensemble.
+    /// Destroys all disks but one. Restarting the affected servers with empty disks must not restore
+    /// service. The survivor then bootstraps a new ensemble.
     async fn lose_majority(&mut self) {
         let (left, lost) = self.one_voter();
         self.retired.clear();
@@ -687,18 +693,18 @@ impl Operator {
             others.shuffle(&mut self.random);
             others.insert(0, left);
             self.start_all(&others).await;
-            // It was not lost after all.
+            // One of the lost disks turns up again.
             self.put_back(returning, &old_files);
             self.come_back(returning, &others).await;
         }
     }
 
-    /// `quorate recover`, during which the power may fail.
+    /// Runs `quorate recover`, possibly interrupted by a power cut.
     pub(super) fn recover(&mut self, machine: usize) {
         self.renew(machine, "recover", Machine::recover);
     }
 
-    /// Runs a command that makes a new ensemble of a disk, and repeats it if the power fails meanwhile.
+    /// Runs a command that creates a new ensemble from a disk, and retries it if a power cut interrupts it.
     pub(super) fn renew(
         &mut self,
         machine: usize,
@@ -719,12 +725,12 @@ impl Operator {
                 self.violation(format!("cannot {verb} {name}: {why}"));
             }
         }
-        // What was done has to last.
+        // The command's result must be durable.
         self.machines[machine].disk.cut_power();
     }
 
-    /// A server with data of an ensemble that is no more comes back to the one that has taken its place. It
-    /// must neither serve nor disturb the others; without its data it is welcome.
+    /// Starts a server with data of a defunct ensemble alongside the ensemble that replaced it. The server
+    /// must neither serve nor disturb its peers. Once wiped, it may rejoin.
     async fn come_back(&mut self, machine: usize, others: &[usize]) {
         let is_well = self.until(RECOVERY, |it| it.serve(others)).await;
         self.wait(Duration::from_secs(5)).await;
@@ -757,7 +763,7 @@ impl Operator {
         self.start(machine);
     }
 
-    /// The data are not wanted any more, and all servers are emptied. One old disk may come back later.
+    /// Wipes all servers and bootstraps again. One old disk may return later.
     async fn begin_again(&mut self) {
         self.retired.clear();
         self.stop_members().await;
@@ -768,7 +774,7 @@ impl Operator {
         for machine in &all {
             self.wipe(*machine);
         }
-        // Zxids after a `recover` are ahead of the clock for a moment, and clients have seen them.
+        // After `recover`, zxids are briefly ahead of the clock, and clients have seen them.
         self.wait(Duration::from_secs(60)).await;
         self.start_all(&all).await;
         if self.random.random_bool(0.5) && self.is_safe().await {
@@ -778,8 +784,8 @@ impl Operator {
         }
     }
 
-    /// One server is behind, and of the two that have everything one loses its disk. Nothing is lost as long
-    /// as the other is there: the one without data must not elect the one that is behind.
+    /// Wipes one of the two up-to-date servers while the third lags. Nothing may be lost as long as the
+    /// other up-to-date server exists: the empty server must not elect the lagging one.
     async fn wipe_while_behind(&mut self) {
         let mut order: Vec<usize> = self.voters().into_values().collect();
         order.shuffle(&mut self.random);
@@ -797,7 +803,7 @@ impl Operator {
         self.wait(SETTLED).await;
     }
 
-    /// Lines for a server that is to follow without a vote, or to vote from now on.
+    /// Promotes an observer to a voter by editing the lines, or adds an observer if there is none.
     async fn observer(&mut self) {
         let mut old = self.shuffled();
         if self.observers.pop_first().is_none() {
@@ -818,8 +824,8 @@ impl Operator {
         self.tell_clients();
     }
 
-    /// The file of one server names that one alone, or lacks one of the others, or names one that there is
-    /// not. Until it is put right the others stay the ensemble that they are.
+    /// Gives one server a file that lists only itself, omits a peer or lists a nonexistent server. The
+    /// membership must stay unchanged until the file is corrected.
     async fn wrong_file(&mut self) -> bool {
         let voters: BTreeSet<u64> = self.voters().into_keys().map(u64::from).collect();
         if !self.all_say(&voters) || !self.all_have_the_lines() {
@@ -844,7 +850,7 @@ impl Operator {
         self.machines[wrong].write_file(id, &lines);
         self.start(wrong);
         self.pause(10).await;
-        // Whoever leads then may be the one with the wrong file.
+        // The misconfigured server may win the resulting election.
         let leader = others.iter().find(|it| self.leads(**it)).copied();
         if let Some(leader) = leader.filter(|_| self.random.random_bool(0.5)) {
             self.stop(leader).await;
@@ -861,7 +867,7 @@ impl Operator {
         true
     }
 
-    /// Whether all members that serve with others, and know who votes, say that these do.
+    /// Whether all serving, non-standalone members that know the voters report exactly `voters`.
     fn all_say(&self, voters: &BTreeSet<u64>) -> bool {
         let members = self.members.values().map(|it| &self.machines[*it]);
         let mut serving = members.filter(|it| it.serves() && it.read.lines.len() > 1);
@@ -871,7 +877,7 @@ impl Operator {
         })
     }
 
-    /// Whether all members were started with the lines as they are meant to be.
+    /// Whether all members were started with the desired IDs and roles in their lines.
     pub(super) fn all_have_the_lines(&self) -> bool {
         let lines = self.lines();
         let meant = || lines.iter().map(|(id, line)| (*id, line.observes));

@@ -1,10 +1,10 @@
-//! The entries that servers have applied, as a tree of histories, and what clients were told: who accepted what
-//! in which history, which disks hold it, and whether it may be gone.
+//! Bookkeeping for the operator simulation: the applied entries as a tree of histories, the acknowledged
+//! writes, the disks that hold them, and which of them may be lost.
 //!
-//! Servers that belong together apply one history. Where two of them apply different entries after the
-//! same one, the tree has a fork, and it is judged what clients wrote on either side of it. An ensemble
-//! that was founded anew, or begun again from a copy, is such a fork as well: what makes it a mistake is
-//! that clients with one connect string were told of success on both sides at the same time.
+//! The servers of an ensemble apply one history. When two servers apply different entries after the same
+//! one, the tree forks, and the client writes on each branch are checked. Bootstrapping again or restarting
+//! from a copy also creates a fork. A fork is a violation only if clients with the same connect string had
+//! writes acknowledged on both branches during overlapping periods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,27 +21,27 @@ use tokio::sync::Notify;
 use crate::etcd::Ledger;
 use crate::trace::Trace;
 
-/// A disk: a new one has a new number.
+/// Identifies a disk. A replacement disk gets a new ID.
 pub type DiskId = usize;
 
-/// Before everything.
+/// The root of the tree, which precedes every entry.
 const NOTHING: usize = 0;
 
-/// One entry of a log, after the one before it.
+/// A log entry, linked to its predecessor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     before: usize,
     zxid: i64,
     term: u64,
-    /// Of the command.
+    /// The fingerprint of the command.
     fingerprint: u64,
-    /// Of the first entry of a history, the digest of the state after it: those that begin at the same
-    /// moment may have the same entry there, and other members. 0 for all others.
+    /// For the first entry of a history, the digest of the resulting state; otherwise 0. Histories that
+    /// begin at the same moment may have the same first entry but different members.
     beginning: u64,
 }
 
 impl Entry {
-    /// Whether it is the same entry, whatever came before.
+    /// Whether the entries are equal, ignoring their predecessors.
     fn is_the_same(self, other: Self) -> bool {
         let parts = |it: Self| (it.zxid, it.term, it.fingerprint);
         parts(self) == parts(other)
@@ -58,15 +58,15 @@ quorate_checker::listed! {
     }
 }
 
-/// A write of which a client was told that it is done.
+/// A write that was acknowledged to a client.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
     pub client: u32,
-    /// Whose connect string the client had.
+    /// The site whose connect string the client used.
     pub site: usize,
     pub change: Change,
     pub path: String,
-    /// On which server.
+    /// The server that acknowledged the write.
     pub server: u64,
     pub at_ms: u64,
 }
@@ -85,11 +85,11 @@ impl Acknowledged {
 
 #[derive(Default)]
 struct Inner {
-    /// Disks of a copy that is tried out. No client renews a lease there, so the ledger is not told of them.
+    /// Disks of trial copies. No client renews leases there, so their entries are not passed to the ledger.
     trials: Vec<DiskId>,
     entries: Vec<Entry>,
     known: BTreeMap<Entry, usize>,
-    /// By zxid and digest of the state after it.
+    /// Entries by zxid and digest of the resulting state.
     by_digest: BTreeMap<(i64, u64), usize>,
     /// The digest of the state after each entry.
     digests: Vec<u64>,
@@ -106,12 +106,12 @@ struct Inner {
     /// The contents of each disk: the last entry that its server has applied.
     held: BTreeMap<DiskId, usize>,
     acknowledged: Vec<Acknowledged>,
-    /// Entries that the operator has destroyed, or left behind, knowingly.
+    /// Entries that the operator has knowingly destroyed or abandoned.
     given_up: BTreeSet<usize>,
     applied: u64,
 }
 
-/// Clones are the same books.
+/// The record of applied entries and acknowledged writes. Clones share their state.
 #[derive(Clone)]
 pub struct Books {
     pub ledger: Ledger,
@@ -142,7 +142,7 @@ impl Books {
         }
     }
 
-    /// Looks on as a program applies what is on a disk, and what follows.
+    /// Returns a witness that records the entries that a server applies, from its disk and afterwards.
     pub fn witness(&self, server: u64, disk: DiskId) -> Arc<dyn Witness> {
         Arc::new(OnDisk {
             server,
@@ -153,7 +153,7 @@ impl Books {
         })
     }
 
-    /// A client was told that its write is done.
+    /// Records an acknowledged write.
     pub fn acknowledge(&self, write: Acknowledged) {
         self.inner.lock().acknowledged.push(write);
     }
@@ -163,7 +163,8 @@ impl Books {
         self.inner.lock().doomed.insert(path.to_owned());
     }
 
-    /// The delete has its outcome. If it was not applied, the earlier writes to the znode are owed again.
+    /// Records a delete's outcome. If it was not applied, the earlier writes to the znode must be visible
+    /// again.
     pub fn settle_delete(&self, path: &str, outcome: &Outcome) {
         if matches!(outcome, Outcome::Refused { .. } | Outcome::NotSent) {
             self.inner.lock().doomed.remove(path);
@@ -176,7 +177,7 @@ impl Books {
         inner.continued = Some(inner.held(disk));
     }
 
-    /// A disk now holds what another one does, or held when it was copied.
+    /// Records that disk `to` now holds the copied contents `from`.
     pub fn copy(&self, from: Held, to: DiskId) {
         self.inner.lock().held.insert(to, from.0);
     }
@@ -186,7 +187,7 @@ impl Books {
         self.inner.lock().held.remove(&disk);
     }
 
-    /// A disk is of an ensemble that has no clients.
+    /// Marks a disk as part of a trial ensemble, which the main clients do not use.
     pub fn try_out(&self, disk: DiskId) {
         self.inner.lock().trials.push(disk);
     }
@@ -227,8 +228,8 @@ impl Books {
         Held(self.inner.lock().held(disk))
     }
 
-    /// Of the disks of an ensemble some are about to be lost. What a majority no longer holds then may
-    /// be gone.
+    /// Records that the disks `lost`, out of an ensemble's disks `all`, are about to be destroyed. Writes
+    /// that a majority then no longer holds may be lost.
     pub fn destroy(&self, all: &[DiskId], lost: &[DiskId]) {
         let mut inner = self.inner.lock();
         let left = all.iter().filter(|disk| !lost.contains(disk));
@@ -237,7 +238,7 @@ impl Books {
         inner.give_up(|entry| holders(entry) < all.len() / 2 + 1);
     }
 
-    /// The operator goes on with what one disk holds, and with nothing else.
+    /// Records that the operator continues from one disk. Writes that it does not hold may be lost.
     pub fn go_on_from(&self, disk: DiskId) {
         let mut inner = self.inner.lock();
         let kept = inner.history_of(disk);
@@ -263,7 +264,7 @@ impl Books {
         self.inner.lock().is_superseded(write)
     }
 
-    /// Clients that were told of a success since.
+    /// The clients that have had a write acknowledged since `since_ms`.
     pub fn writers_since(&self, since_ms: u64) -> BTreeSet<u32> {
         let inner = self.inner.lock();
         let latest = inner.acknowledged.iter().rev();
@@ -279,7 +280,7 @@ impl Books {
         (inner.acknowledged.len() as u64, inner.applied)
     }
 
-    /// Judges the sites that clients had connect strings of, and returns all violations.
+    /// Checks the first `sites` sites for concurrent histories, and returns all violations of the run.
     pub fn judge(&self, sites: usize) -> Vec<String> {
         let inner = self.inner.lock();
         for what in (0..sites).filter_map(|site| inner.two_histories(site)) {
@@ -315,7 +316,7 @@ impl Inner {
         self.written.get(&write.path)?.get(&write.change).copied()
     }
 
-    /// Knowingly loses what clients have written, of these entries.
+    /// Marks the client writes whose entries match `is_gone` as knowingly lost.
     fn give_up(&mut self, is_gone: impl Fn(usize) -> bool) {
         let written = self.written.values().flat_map(BTreeMap::values).copied();
         self.given_up
@@ -333,7 +334,7 @@ impl Inner {
         history
     }
 
-    /// An entry's number, known or not, with the digest of the state after it when it was seen first.
+    /// Returns an entry's number. A new entry is added with `digest`, the digest of the resulting state.
     fn follow(&mut self, mut entry: Entry, digest: u64) -> usize {
         if entry.before == NOTHING {
             entry.beginning = digest;
@@ -349,7 +350,7 @@ impl Inner {
         number
     }
 
-    /// The same entry in whatever history, for a server whose past is not known.
+    /// Finds the entry in any history, for a server whose past is unknown.
     fn find_anywhere(&self, wanted: Entry, digest: u64) -> Option<usize> {
         let mut entries = self.entries.iter();
         entries.position(|entry| {
@@ -373,8 +374,8 @@ impl Inner {
         found.unwrap_or(before)
     }
 
-    /// Whether a client was told of anything that is in the history of `left` and not in that of `now`, and
-    /// that the operator has not given up.
+    /// Whether the history of `left` has an acknowledged write that the history of `now` lacks and the
+    /// operator has not given up.
     fn leaves_anything(&self, left: usize, now: usize) -> bool {
         let mut told = self.acknowledged.iter();
         told.any(|write| {
@@ -384,8 +385,8 @@ impl Inner {
         })
     }
 
-    /// Of the history that ends with `last`: the entry itself, if it is in there, or the last one
-    /// that is older.
+    /// Searches the history that ends at `last` for `wanted`. If it is absent, the error holds the newest
+    /// older entry.
     fn find(&self, last: usize, wanted: Entry) -> Result<usize, usize> {
         let mut at = last;
         while at != NOTHING {
@@ -411,7 +412,7 @@ impl Inner {
         at == older
     }
 
-    /// Whether clients with one connect string were served from two histories at a time, and how.
+    /// Describes the overlap if clients of `site` were served from two histories concurrently.
     fn two_histories(&self, site: usize) -> Option<String> {
         let join = |one: Span, other: Span| match (one, other) {
             (Some(one), Some(other)) => Some((one.0.min(other.0), one.1.max(other.1))),
@@ -426,7 +427,8 @@ impl Inner {
                 spans[entry] = join(spans[entry], Some((number, number)));
             }
         }
-        // What follows each entry, by branches: an entry's branches are complete when it is reached.
+        // The spans of the branches after each entry. The reverse order completes an entry's branches
+        // before the entry is visited.
         let mut branches: Vec<Vec<(usize, usize)>> = vec![Vec::new(); self.entries.len()];
         for at in (1..self.entries.len()).rev() {
             let all = branches[at]
@@ -465,14 +467,14 @@ impl Inner {
     }
 }
 
-/// Looks on as one program applies entries.
+/// Observes the entries that one server process applies.
 struct OnDisk {
     server: u64,
     disk: DiskId,
-    /// The last one; `None` before the first.
+    /// The last applied entry, if any.
     at: Mutex<Option<usize>>,
-    /// Its state was sent by another server, and stands at an entry that nobody has seen applied: the next
-    /// one tells whose history it is.
+    /// The state came from a peer's snapshot at an entry that was never observed, so the next entry
+    /// identifies the history.
     is_sent: AtomicBool,
     books: Books,
 }
@@ -484,15 +486,15 @@ impl fmt::Debug for OnDisk {
 }
 
 impl OnDisk {
-    /// Notes where the program has come to.
+    /// Records that the server has reached entry `now`.
     fn reach(&self, inner: &mut Inner, now: usize) {
         *self.at.lock() = Some(now);
         let before = inner.held(self.disk);
         if inner.is_before(now, before) {
-            // Again, after a start.
+            // The server is replaying its log after a restart.
             return;
         }
-        // A new ensemble that nobody has used gives way to another.
+        // A server may switch histories if no acknowledged write is lost, as in a new, unused ensemble.
         if !inner.is_before(before, now) && inner.leaves_anything(before, now) {
             let (had, has) = (inner.entries[before].zxid, inner.entries[now].zxid);
             self.books.trace.violation(format!(
@@ -525,8 +527,8 @@ impl Witness for OnDisk {
         let digest = after.digest();
         let held = inner.held(self.disk);
         let is_sent = self.is_sent.swap(false, Relaxed);
-        // A program may read its log up to what it knows to be committed, and then make a new ensemble of all
-        // that is there: the next entry follows what the disk holds, not what was read last.
+        // A server may replay its log up to the known commit index and then create a new ensemble from the
+        // whole log. The next entry then follows the disk's contents, not the last replayed entry.
         let last = self.at.lock().filter(|it| {
             let before = inner.entries[*it].zxid;
             before + 1 == zxid.0

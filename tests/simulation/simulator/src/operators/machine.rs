@@ -1,5 +1,5 @@
-//! A machine on which an operator runs a server: its disk, its configuration file, its place on the
-//! network. Each of them can be changed while the others stay.
+//! A machine on which the operator runs a server. Its disk, configuration file and network address can be
+//! changed independently.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -31,13 +31,13 @@ use crate::disk::SimDisk;
 use crate::network::{Node, SimNetwork, address_of};
 use crate::program::{Program, SeededRandomness, configure};
 
-/// Smaller than a file may ask for: a disk is in memory.
+/// Below the configurable minimum, because the disks are held in memory.
 const SEGMENT_BYTES: u64 = 32 << 10;
 
 /// The outcome of a command that works on a server's files.
 pub(super) type CommandResult = Result<(), Box<dyn Error>>;
 
-/// Settings that all servers of a life share.
+/// Settings that all servers of a run share.
 #[derive(Clone, Copy, Debug)]
 pub struct Habits {
     pub snapshot_entries: u64,
@@ -58,19 +58,19 @@ pub struct Habits {
 }
 
 impl Habits {
-    /// Whether snapshots replace the beginning of the log within a life.
+    /// Whether snapshots truncate the log within a run.
     pub fn compacts_log(&self) -> bool {
         self.snapshot_entries < 10_000
     }
 }
 
-/// Where a server is, as a `server.N` line says it.
+/// A server's address and role, as given in a `server.N` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     pub host: String,
     pub peer_port: u16,
     pub client_port: u16,
-    /// It follows without a vote.
+    /// Whether the server is an observer.
     pub observes: bool,
 }
 
@@ -91,15 +91,15 @@ impl fmt::Display for Line {
 }
 
 quorate_checker::listed! {
-    /// How a server is called in its own line, on its own machine.
+    /// The host that a server uses in its own `server.N` line.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum OwnLine {
-        /// As in all the others' files.
+        /// The same host as in its peers' files.
         Same,
         /// 0.0.0.0
         Everywhere,
         Localhost,
-        /// A name that only this machine knows it by, or that differs from the others'.
+        /// A host name that differs from the one in its peers' files.
         ShortName,
     }
 }
@@ -108,20 +108,20 @@ quorate_checker::listed! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
     pub id: u8,
-    /// Empty for a server that was told of no ensemble.
+    /// Empty for a server that is configured without an ensemble.
     pub lines: BTreeMap<u8, Line>,
 }
 
-/// How a server was found when it was last asked.
+/// The result of a server's latest status probe.
 #[derive(Clone, Copy, Debug)]
 pub struct Health {
     pub serves: bool,
-    /// Since when it is as it is.
+    /// When `serves` last changed.
     pub since: Instant,
 }
 
 impl Health {
-    /// As it is from now on.
+    /// Creates a status that begins now.
     pub fn new(serves: bool) -> Self {
         let since = Instant::now();
         Self { serves, since }
@@ -135,23 +135,23 @@ pub struct Machine {
     pub client_port: u16,
     pub own_line: OwnLine,
     pub file: File,
-    /// The file as the program has read it.
+    /// The file as the server read it at startup.
     pub read: File,
-    /// The file of its first start.
+    /// The file at the machine's first start.
     pub first_file: Option<File>,
-    /// It belongs to another ensemble, whose entries are not checked.
+    /// Whether the machine belongs to another ensemble, whose entries are not checked.
     pub is_stranger: bool,
     pub disk: SimDisk,
     pub disk_id: DiskId,
     pub program: Option<Program>,
-    /// Of the program's host.
+    /// The seed of the program's host.
     pub seed: u64,
-    /// It is to run: started again when it ends by itself.
+    /// Whether the server should be running, and is restarted if it exits.
     pub is_wanted: bool,
-    /// It was added by `member add`, and has `--initial-cluster-state=existing`.
+    /// Whether the server was added by `member add` and has `--initial-cluster-state=existing`.
     pub is_added: bool,
     pub starts_at: Instant,
-    /// Its silence was reported.
+    /// Whether the current process has been checked for an unexplained outage.
     pub is_reported: bool,
     /// A violation in its log was reported.
     pub is_unsafe: bool,
@@ -160,7 +160,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// `begun` is when its clock began, as all others did.
+    /// Creates a stopped machine. `begun` is the common origin of all clocks.
     pub fn new(number: usize, node: Node, disk: SimDisk, disk_id: DiskId, begun: Instant) -> Self {
         let (id, lines) = (1, BTreeMap::new());
         let file = File { id, lines };
@@ -188,12 +188,12 @@ impl Machine {
         }
     }
 
-    /// Where clients find it.
+    /// The address that clients connect to.
     pub fn client_address(&self) -> SocketAddr {
         SocketAddr::new(address_of(self.node), self.client_port)
     }
 
-    /// How the others find it.
+    /// The machine's line in its peers' files.
     pub fn line(&self, habits: &Habits) -> Line {
         Line {
             host: match habits.has_names {
@@ -210,7 +210,7 @@ impl Machine {
         self.program.is_some() && self.health.serves
     }
 
-    /// Asks its server for its status, as an operator does.
+    /// Updates `health` with the `srvr` command, as an operator would.
     pub fn probe(&mut self) {
         let status = |server: Arc<Server>| answer(server.services(), Word::Srvr, None);
         let said = self.server().and_then(status);
@@ -220,7 +220,7 @@ impl Machine {
         }
     }
 
-    /// Its server, once that is up.
+    /// The server, once it has started.
     pub fn server(&self) -> Option<Arc<Server>> {
         self.program.as_ref()?.server()
     }
@@ -243,7 +243,7 @@ impl Machine {
         names.is_ok_and(|names| names.iter().any(is_partial))
     }
 
-    /// Writes the file, with the server's own line as it is called here.
+    /// Writes the configuration file, applying `own_line` to the server's own line.
     pub fn write_file(&mut self, id: u8, lines: &BTreeMap<u8, Line>) {
         let mut lines = lines.clone();
         if let Some(own) = lines.get_mut(&id) {
@@ -328,7 +328,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Starts the server with the file and the disk as they are.
+    /// Starts the server with the current file and disk.
     pub fn start(
         &mut self,
         habits: &Habits,

@@ -1,15 +1,21 @@
-//! Operators among the faults: lives of small ensembles, whose servers are restarted with changed lines,
-//! moved, wiped, copied, put back and recovered, in any order and while clients work.
+//! Simulates operator actions as faults. The servers of a small ensemble are restarted with changed
+//! `server.N` lines, moved, wiped, copied, restored and recovered, in any order and under client load. One
+//! such run is called a life.
 //!
-//! Whatever is done, this must hold: clients with one connect string are never served from two histories
-//! at a time; what was acknowledged is there, unless a majority of the disks that held it was destroyed or
-//! left behind; a server that does not serve says why; nobody connects to where no line points. And at the
-//! end, with the same lines everywhere, all serve, and the voters and `/zookeeper/config` are the desired
-//! members and stay so. [`commits`] checks the logs throughout, and [`triggers`] times faults against protocol
-//! events. Many lives [begin](Beginning) with a migration, a restore or another entry point, whose [`founding`] has
-//! faults and checks of its own.
+//! These invariants must always hold:
 //!
-//! [`run_plan`] is one life. As with all simulations, its seed decides everything.
+//! - Clients with the same connect string are never served from two histories concurrently.
+//! - An acknowledged write survives unless a majority of the disks that held it was destroyed or abandoned.
+//! - A server that does not serve logs why.
+//! - No server connects to an address that no line lists.
+//!
+//! At the end all files have the same lines. All servers must then serve, and the voters and
+//! `/zookeeper/config` must match the desired members and stay unchanged. [`commits`] checks the logs
+//! throughout, and [`triggers`] times faults against protocol events. Many runs [begin](Beginning) with a
+//! migration, a restore or another entry point, whose bootstrap ([`founding`]) has its own faults and
+//! checks.
+//!
+//! [`run_plan`] executes one run. As in all simulations, the seed determines everything.
 
 pub mod acts;
 mod beginnings;
@@ -51,20 +57,20 @@ use crate::plan::{has_etcd, one_of};
 use crate::trace::Trace;
 use crate::verdict::{Verdict, play};
 
-/// How long servers may take to serve once all is well and all have the same lines.
+/// How long servers may take to serve once faults have ended and all files have the same lines.
 const END: Duration = Duration::from_secs(90);
-/// How long clients work undisturbed before the last look.
+/// How long clients run without faults before the final checks.
 const LAST_WRITES: Duration = Duration::from_secs(5);
-/// Within that each of them has to have written something.
+/// The additional time within which every client must complete a write.
 const LAST_WRITES_MAX: Duration = Duration::from_secs(40);
-/// How long the servers may take to have the same.
+/// How long the servers may take to converge.
 const AGREEMENT: Duration = Duration::from_secs(20);
 /// How long the final membership must stay unchanged. It exceeds the leader's longest polling interval.
 const STABLE: Duration = Duration::from_secs(12);
 /// The size of a ballast znode. Three fill one append request, or a connection's window.
 const BALLAST_BYTES: usize = 100 << 10;
 
-/// By their weight. Only unrelated ones are there during the beginning.
+/// The kinds of neighbouring ensemble, repeated by weight. Only unrelated ones run during the beginning.
 const NEIGHBOURS: [Kin; 5] = [
     Kin::Unrelated,
     Kin::Unrelated,
@@ -73,24 +79,25 @@ const NEIGHBOURS: [Kin; 5] = [
     Kin::Recovered,
 ];
 
-/// A life, as its seed draws it.
+/// The parameters of a run, drawn from its seed.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
     pub beginning: Beginning,
     /// Applies if the beginning is an [entry point](Beginning::ENTRY_POINTS).
     pub founding: Founding,
-    /// How many acts.
+    /// The number of acts.
     pub acts: usize,
-    /// Of which kinds.
+    /// The acts to choose from.
     pub kinds: Vec<Act>,
-    /// The beginning overrides some of them.
+    /// Server settings. The beginning overrides some of them.
     pub habits: Habits,
     /// Mean time between other faults, in milliseconds; 0 for none.
     pub trouble_ms: u64,
     /// Large znodes that are created first, so that a catch-up takes several round trips.
     pub ballast: usize,
-    /// Another ensemble that answers and calls at the members' addresses at random moments. A copy is made after the beginning.
+    /// Another ensemble that accepts and opens connections at the members' addresses at random moments. If
+    /// it is a copy, it is made after the beginning.
     pub neighbours: Option<Kin>,
 }
 
@@ -141,20 +148,21 @@ impl Plan {
         }
     }
 
-    /// Makes it a short life that begins by an entry point. Consecutive seeds take the entry points in turn.
+    /// Turns the plan into a short run that begins at an entry point. Consecutive seeds cycle through the
+    /// entry points.
     pub fn focus_on_founding(&mut self) {
         let entry_points = Beginning::ENTRY_POINTS;
         let turn = usize::try_from(self.seed % entry_points.len() as u64).unwrap_or_default();
         (self.beginning, self.acts, self.ballast) = (entry_points[turn], 1, 0);
     }
 
-    /// Lets it begin in another way.
+    /// Overrides how the run begins.
     pub fn begin_with(&mut self, beginning: Beginning) {
         self.beginning = beginning;
     }
 }
 
-/// What was seen in a life.
+/// The observations from one run.
 #[derive(Debug)]
 pub struct Seen {
     pub beginning: Beginning,
@@ -169,7 +177,7 @@ pub struct Seen {
     pub etcd: etcd::Counts,
 }
 
-/// Lives a life.
+/// Executes one run and returns its verdict.
 pub fn run_plan(plan: Plan) -> Verdict<Seen> {
     let said = Said::default();
     let hears = said.clone();
@@ -271,7 +279,7 @@ impl Operator {
         for machine in self.shuffled() {
             self.write_file(machine);
             if count == 1 && self.habits.standalone_enabled && self.random.random_bool(0.5) {
-                // As without any line.
+                // A standalone server needs no `server.N` line.
                 self.machines[machine].file.lines.clear();
             }
             self.start(machine);
@@ -283,8 +291,8 @@ impl Operator {
         self.pause(10).await;
     }
 
-    /// Three servers have each been started alone, and written to. Then all files name all three. That is a
-    /// mistake: whose data is to be kept? The operator decides.
+    /// Starts three standalone servers, writes to each, then lists all three in every file. This is an
+    /// operator error, which the operator resolves by choosing whose data to keep.
     async fn begin_with_three_alone(&mut self) {
         for _ in 0..3 {
             let id = self.new_id();
@@ -328,7 +336,7 @@ impl Operator {
         self.until_well(END).await;
     }
 
-    /// Makes the lines equal and everything well, and looks whether it is.
+    /// Ends all faults, gives every member the same lines, and checks that the ensemble recovers.
     async fn end(&mut self) {
         self.note("-- the end: the same lines everywhere");
         self.trouble_ms = 0;
@@ -361,7 +369,7 @@ impl Operator {
         self.compare().await;
     }
 
-    /// Clients of this ensemble that have written nothing since.
+    /// The clients of this ensemble that have completed no write since `since_ms`.
     fn idle(&self, since_ms: u64) -> Vec<u32> {
         let busy = self.books.writers_since(since_ms);
         let employed = self.employed.iter();
@@ -371,14 +379,14 @@ impl Operator {
             .collect()
     }
 
-    /// From now on no client finds a server.
+    /// Empties all connect strings, so that no client can find a server.
     fn stop_writing(&self) {
         for site in 0..self.strings.len() {
             self.tell(site, &BTreeMap::new());
         }
     }
 
-    /// Whether the servers that serve are one ensemble, and have what was acknowledged.
+    /// Checks that the serving members form one ensemble and have all acknowledged writes.
     async fn compare(&mut self) {
         self.stop_writing();
         let owed = self.books.owed(&self.sites);
@@ -437,7 +445,7 @@ impl Operator {
             .then(|| format!("lists {listed:?} in /zookeeper/config instead of {desired:?}"))
     }
 
-    /// The first disagreement that is left.
+    /// Describes the first missing write or membership difference, if any.
     fn problem(&self, owed: &[books::Acknowledged]) -> Option<String> {
         for machine in self.members.values() {
             let it = &self.machines[*machine];

@@ -1,5 +1,5 @@
-//! The operator's hands: machines that are started, stopped, wiped and moved, and what is looked at while
-//! time goes by. What is done with them is in [`super::acts`].
+//! The operator's primitives: starting, stopping, wiping and moving machines, and monitoring them as time
+//! passes. The scenarios built from them are in [`super::acts`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -33,15 +33,15 @@ use crate::disk::SimDisk;
 use crate::network::{FIRST_CLIENT, Node, SimNetwork, Way, address_of, ways_between};
 use crate::trace::Trace;
 
-/// How often the operator looks at the machines.
+/// How often the operator checks the machines.
 const LOOK: Duration = Duration::from_millis(250);
-/// How often each server is asked whether it serves.
+/// How often each server's status is probed.
 const PROBE: Duration = Duration::from_secs(2);
-/// For so long a server may be without service and say nothing.
+/// How long a server may be out of service without logging a reason.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// The last words before the service ended count as well.
+/// Log lines from this long before an outage also count as its reason.
 const LAST_WORDS: Duration = Duration::from_secs(4);
-/// How long a supervisor waits before it starts a server again that has ended by itself.
+/// How long the supervisor waits before restarting a server that has exited.
 const SUPERVISOR: Duration = Duration::from_secs(2);
 /// How long a server may take to stop before it is killed.
 const GRACE: Duration = Duration::from_secs(10);
@@ -50,18 +50,18 @@ pub struct Operator {
     pub random: SmallRng,
     pub habits: Habits,
     pub machines: Vec<Machine>,
-    /// The ensemble as it is meant to be: which machine has which id.
+    /// The desired membership: machine index by server ID.
     pub members: BTreeMap<u8, usize>,
-    /// Those of them that follow without a vote.
+    /// The members that are observers.
     pub observers: BTreeSet<u8>,
     /// Members that the operator leaves down, or with an outdated file, during a change.
     pub(super) absent: BTreeSet<usize>,
     /// Former members whose data and files are intact.
     pub(super) retired: Vec<usize>,
     pub(super) trigger: Option<Trigger>,
-    /// Set during a founding.
+    /// Set while an ensemble bootstraps.
     pub(super) watch: Option<Watch>,
-    /// Has the real directories that the disks overlay, in a life that begins by an entry point.
+    /// Holds the real directories that the disks overlay, in a run that begins at an entry point.
     pub(super) scratch: Option<TempDir>,
     /// How many faults have fired at each moment.
     pub(super) fired: BTreeMap<Moment, u64>,
@@ -70,33 +70,33 @@ pub struct Operator {
     pub(super) neighbours: Option<Neighbours>,
     pub(super) strangers_met: Met,
     commits: Commits,
-    /// Connect strings, of which the first is this ensemble's.
+    /// Connect strings by site. The first is this ensemble's.
     pub strings: Vec<watch::Sender<Servers>>,
-    /// Those whose clients have written what this ensemble must have.
+    /// The sites whose acknowledged writes this ensemble must have.
     pub sites: Vec<usize>,
     pub books: Books,
-    /// All acts, for people.
+    /// A human-readable log of all acts.
     pub acts: Vec<String>,
     /// Mean time between two faults, in milliseconds; 0 for none.
     pub trouble_ms: u64,
-    /// Clients, with whose connect string each works.
+    /// The running clients, as pairs of site and client number.
     pub employed: Vec<(usize, u32)>,
-    /// Where members of this ensemble are, and were.
+    /// Current and former peer addresses of this ensemble's members.
     places: BTreeSet<SocketAddr>,
-    /// Who has connected, or tried to, to where it should not.
+    /// Connection attempts to addresses that the node should not know.
     strays: BTreeSet<(Node, SocketAddr)>,
     pub(super) network: SimNetwork,
     trace: Trace,
     said: Said,
     recorder: Recorder,
-    /// When all clocks began.
+    /// The origin of all clocks.
     begun: Instant,
     next_node: Node,
     next_disk: DiskId,
     next_client: u32,
     next_probe: Instant,
     next_trouble: Instant,
-    /// Ways that are slow or blocked, and until when.
+    /// The end time of the current network fault, and the ways that it slows or blocks.
     trouble: Option<(Instant, Vec<Way>)>,
     restarts: Vec<(Instant, usize)>,
 }
@@ -144,7 +144,7 @@ impl Operator {
         }
     }
 
-    /// Notes what is done next.
+    /// Records the next step in the trace and the log of acts.
     pub fn note(&mut self, what: &str) {
         // The name of the temporary directory is not drawn from the seed.
         let what = match &self.scratch {
@@ -166,7 +166,7 @@ impl Operator {
         self.trace.violation(what);
     }
 
-    /// A machine with an empty disk.
+    /// Creates a machine with an empty disk.
     pub fn new_machine(&mut self) -> usize {
         let number = self.machines.len();
         let (node, (disk, disk_id)) = (self.new_node(), self.new_disk());
@@ -175,7 +175,7 @@ impl Operator {
         number
     }
 
-    /// A machine that is to be a member, with an id of its own.
+    /// Creates a machine and adds it to the desired members under a new ID.
     pub fn new_member(&mut self) -> usize {
         let machine = self.new_machine();
         let id = self.new_id();
@@ -190,7 +190,7 @@ impl Operator {
         last.map_or(1, |last| last + 1)
     }
 
-    /// An address that nobody has had.
+    /// Allocates an address that has never been used.
     fn new_node(&mut self) -> Node {
         let node = self.next_node;
         self.next_node += 1;
@@ -207,13 +207,13 @@ impl Operator {
         (disk, self.next_disk)
     }
 
-    /// Where the next client is.
+    /// Allocates a node for the next client and returns its network interface.
     pub fn network_of_client(&mut self) -> Arc<dyn Network> {
         self.next_client += 1;
         self.network.of(FIRST_CLIENT + self.next_client)
     }
 
-    /// Has clients work with a site's connect string.
+    /// Starts `count` clients with a site's connect string.
     pub fn employ(&mut self, site: usize, count: u32) {
         for _ in 0..count {
             let network = self.network_of_client();
@@ -231,7 +231,7 @@ impl Operator {
         }
     }
 
-    /// The lines that all files are to have.
+    /// The `server.N` lines of the desired membership.
     pub fn lines(&self) -> BTreeMap<u8, Line> {
         self.lines_of(&self.members)
     }
@@ -245,19 +245,19 @@ impl Operator {
         members.iter().map(line).collect()
     }
 
-    /// Gives the clients the connect string of the ensemble as it is meant to be.
+    /// Gives the clients the connect string of the desired membership.
     pub fn tell_clients(&mut self) {
         self.tell(0, &self.members);
     }
 
-    /// A connect string for other servers, and a client that uses it.
+    /// Creates a site: a connect string for `members`, and one client that uses it.
     pub fn new_site(&mut self, members: &BTreeMap<u8, usize>) -> usize {
         let site = self.new_connect_string(members);
         self.employ(site, 1);
         site
     }
 
-    /// A site without clients.
+    /// Creates a site without clients.
     fn new_connect_string(&mut self, members: &BTreeMap<u8, usize>) -> usize {
         let site = self.strings.len();
         self.strings.push(watch::Sender::default());
@@ -292,7 +292,7 @@ impl Operator {
         server.is_some_and(|server| server.role() == Role::Leader)
     }
 
-    /// A member that leads.
+    /// A member that is currently a leader, if any.
     pub(super) fn leader(&self) -> Option<usize> {
         self.members.values().copied().find(|it| self.leads(*it))
     }
@@ -303,13 +303,13 @@ impl Operator {
         self.strings[site].send_replace(servers.collect());
     }
 
-    /// The id that a machine has in the ensemble as it is meant to be.
+    /// A machine's server ID in the desired membership.
     pub fn id_of(&self, machine: usize) -> Option<u8> {
         let mut members = self.members.iter();
         members.find(|(_, it)| **it == machine).map(|(id, _)| *id)
     }
 
-    /// Writes the file of a member as it is meant to be.
+    /// Writes the desired configuration to a member's file.
     pub fn write_file(&mut self, machine: usize) {
         let lines = self.lines();
         if let Some(id) = self.id_of(machine) {
@@ -319,7 +319,7 @@ impl Operator {
 
     pub fn start(&mut self, machine: usize) {
         self.restarts.retain(|(_, it)| *it != machine);
-        // By the file that it had until now.
+        // Check earlier connection attempts against the file that was in effect for them.
         self.judge_dialled();
         self.reclaim_address(machine);
         let it = &mut self.machines[machine];
@@ -337,9 +337,11 @@ impl Operator {
         self.note(&what);
     }
 
-    /// A server may connect to where a line of its file points. One that belongs to the ensemble, by its place
-    /// or by its lines, may also connect to the members that the ensemble has agreed on: while lines are
-    /// changed one server after another, its own may lack some of them.
+    /// Records connection attempts to addresses that a server should not know.
+    ///
+    /// A server may connect to any address in its file. A server that belongs to the ensemble, by its
+    /// address or by its lines, may also connect to the agreed members, because its file may lack some of
+    /// them during a rolling change.
     fn judge_dialled(&mut self) {
         let members = self.members.values().map(|it| &self.machines[*it]);
         let places = members.map(|it| SocketAddr::new(address_of(it.node), it.peer_port));
@@ -371,7 +373,7 @@ impl Operator {
         }
     }
 
-    /// Ends a server where it stands.
+    /// Kills a server immediately.
     pub fn kill(&mut self, machine: usize) {
         let it = &mut self.machines[machine];
         if let Some(program) = it.program.take() {
@@ -382,7 +384,7 @@ impl Operator {
         it.health = Health::new(false);
     }
 
-    /// Ends a server with its machine: what was not synced may be gone.
+    /// Cuts a machine's power. Unsynced data may be lost.
     pub(super) fn cut_power(&mut self, machine: usize) {
         self.note(&format!(
             "the power of {} fails",
@@ -400,7 +402,7 @@ impl Operator {
         self.kill(machine);
     }
 
-    /// Stops a server for as long as nobody starts it: in order, or by a kill.
+    /// Stops a server until it is explicitly restarted: gracefully, by a kill or by a power cut.
     pub async fn stop(&mut self, machine: usize) {
         self.restarts.retain(|(_, it)| *it != machine);
         let it = &mut self.machines[machine];
@@ -427,7 +429,7 @@ impl Operator {
         }
     }
 
-    /// Puts an empty disk into a machine that is down.
+    /// Gives a stopped machine an empty disk.
     pub fn wipe(&mut self, machine: usize) {
         let disk = self.new_disk();
         let it = &mut self.machines[machine];
@@ -436,7 +438,7 @@ impl Operator {
         self.note(&what);
     }
 
-    /// Puts a disk with these files into a machine that is down.
+    /// Gives a stopped machine a new disk with the files of `copy`.
     pub fn put_back(&mut self, machine: usize, copy: &Copy) {
         self.wipe(machine);
         let it = &self.machines[machine];
@@ -471,7 +473,7 @@ impl Operator {
         }
     }
 
-    /// Gives a machine that is down another address.
+    /// Gives a stopped machine a new address or new ports.
     pub fn move_machine(&mut self, machine: usize) {
         self.judge_dialled();
         let changes_port = self.random.random_bool(0.2);
@@ -488,13 +490,13 @@ impl Operator {
         self.note(&what);
     }
 
-    /// Has a machine call itself in its own line as it likes.
+    /// Picks a random form of host name for the machine's own `server.N` line.
     pub fn rename_own_line(&mut self, machine: usize) {
         let form = OwnLine::ALL.choose(&mut self.random).copied();
         self.machines[machine].own_line = form.unwrap_or(OwnLine::Same);
     }
 
-    /// Those that vote, by their ids.
+    /// The voters' machines by server ID.
     pub fn voters(&self) -> BTreeMap<u8, usize> {
         let mut voters = self.members.clone();
         voters.retain(|id, _| !self.observers.contains(id));
@@ -506,14 +508,14 @@ impl Operator {
         self.members.values().filter(|it| !self.absent.contains(it))
     }
 
-    /// The members that are not absent, in some order.
+    /// The members that are not absent, in random order.
     pub fn shuffled(&mut self) -> Vec<usize> {
         let mut order: Vec<usize> = self.present().copied().collect();
         order.shuffle(&mut self.random);
         order
     }
 
-    /// Whether all of these serve.
+    /// Whether all of `machines` are serving.
     pub fn serve<'a>(&self, machines: impl IntoIterator<Item = &'a usize>) -> bool {
         let mut machines = machines.into_iter();
         machines.all(|it| self.machines[*it].serves())
@@ -523,12 +525,12 @@ impl Operator {
         self.trouble.is_none() && self.serve(self.present())
     }
 
-    /// Waits until all members serve, but not for ever.
+    /// Waits up to `within` for all members to serve, and returns whether they do.
     pub async fn until_well(&mut self, within: Duration) -> bool {
         self.until(within, Self::is_well).await
     }
 
-    /// Waits until something is so, but not for ever; whether it is.
+    /// Waits up to `within` for `is_so` to hold, and returns whether it does.
     pub async fn until(&mut self, within: Duration, is_so: impl Fn(&Self) -> bool) -> bool {
         let until = Instant::now() + within;
         while !is_so(self) {
@@ -540,13 +542,13 @@ impl Operator {
         true
     }
 
-    /// A pause of up to so many seconds.
+    /// Waits for a random time of up to `seconds`.
     pub async fn pause(&mut self, seconds: u64) {
         let ms = self.random.random_range(0..=seconds * 1000);
         self.wait(Duration::from_millis(ms)).await;
     }
 
-    /// Lets time go by, and looks after the machines.
+    /// Waits for `span` while monitoring the machines.
     pub async fn wait(&mut self, span: Duration) {
         let until = Instant::now() + span;
         loop {
@@ -614,7 +616,7 @@ impl Operator {
         self.move_neighbours(now);
     }
 
-    /// A server that has ended by itself is started again, if it is to run.
+    /// Handles a server's exit, and schedules a restart if it should be running.
     fn bury(&mut self, machine: usize) {
         let it = &self.machines[machine];
         let Some(exit) = it.program.as_ref().and_then(|program| program.exited()) else {
@@ -625,7 +627,7 @@ impl Operator {
         if let Err(exit) = exit {
             self.note(&format!("{name} has ended: {}", exit.why));
             pause *= 4;
-            // What went wrong, and what to do.
+            // The message must state what went wrong and what to do.
             let is_advice = exit.why.contains(": ") || exit.why.contains("; ");
             if !exit.is_refusal || !is_advice {
                 self.violation(format!("{name} has ended without a reason: {}", exit.why));
@@ -637,7 +639,7 @@ impl Operator {
         }
     }
 
-    /// A server that runs and does not serve has to say why.
+    /// Checks that a running server that does not serve has logged why.
     fn expect_a_reason(&mut self, machine: usize) {
         let it = &mut self.machines[machine];
         let health = it.health;
@@ -660,7 +662,7 @@ impl Operator {
         }
     }
 
-    /// Whether a server has said something like that since it was started.
+    /// Whether a server has logged a line containing `text` since it started.
     pub fn has_said(&self, machine: usize, text: &str) -> bool {
         let it = &self.machines[machine];
         let said = self.said.since(it.seed, it.starts_at);
@@ -717,7 +719,7 @@ impl Operator {
         }
     }
 
-    /// As a supervisor does, if the server is to run.
+    /// Schedules a restart as a supervisor would, if the server should be running.
     pub(super) fn start_later(&mut self, machine: usize) {
         if self.machines[machine].is_wanted {
             let at = Instant::now() + SUPERVISOR;
@@ -725,7 +727,7 @@ impl Operator {
         }
     }
 
-    /// Cuts a machine off from all others, until [`Operator::end_trouble`].
+    /// Partitions a machine from all others until [`Operator::end_trouble`].
     pub fn cut_off(&mut self, machine: usize) {
         self.partition(&[machine], Duration::from_secs(3600));
     }
@@ -742,13 +744,13 @@ impl Operator {
         self.trouble = Some((Instant::now() + span, ways));
     }
 
-    /// Between a machine and all others.
+    /// The ways between a machine and all others, in both directions.
     fn ways(&self, machine: usize) -> Vec<Way> {
         let all = self.machines.iter().map(|it| it.node);
         ways_between(self.machines[machine].node, all)
     }
 
-    /// All ways are as they should be.
+    /// Ends the current network fault.
     pub fn end_trouble(&mut self) {
         if let Some((_, ways)) = self.trouble.take() {
             self.network.unblock(|way| ways.contains(way));
@@ -756,7 +758,7 @@ impl Operator {
         }
     }
 
-    /// Notes what is yet to be judged.
+    /// Runs the final checks and records their violations.
     pub fn judge(&mut self) {
         for (node, address) in std::mem::take(&mut self.strays) {
             self.violation(format!(
@@ -786,7 +788,7 @@ fn files_below(directory: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
 /// The files of a machine at some moment.
 pub struct Copy {
     of: String,
-    /// By their paths relative to the disk.
+    /// File contents by path relative to the disk's root.
     files: BTreeMap<PathBuf, Vec<u8>>,
     /// The files in the real directory that the disk overlays.
     real_files: BTreeMap<PathBuf, Vec<u8>>,

@@ -1,7 +1,7 @@
-//! Answers to the services, and who is at work under which lock.
+//! Records the responses that services receive, and which service is working under which lock.
 //!
-//! A holder that stands still does nothing, and others may have what it held: that is what leases are
-//! for. But nobody takes a step under a lock that somebody else has been granted since.
+//! A paused holder does nothing, and its lock may pass to another service: that is the purpose of leases.
+//! However, no service may take a step under a lock that has since been granted to another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::GRANTED_MEANWHILE;
 use super::jobs::Jobs;
 use crate::trace::Trace;
 
-/// Clones are the same ledger.
+/// The record of lock grants, counter increments and jobs. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Ledger {
     recorder: Recorder,
@@ -26,7 +26,7 @@ pub(super) struct Ledger {
 #[derive(Default)]
 struct Inner {
     locks: BTreeMap<&'static str, Lock>,
-    /// Counts that were made, and those of which nobody knows.
+    /// The number of increments that were applied. `unknown` counts those with an unknown outcome.
     counted: i64,
     unknown: i64,
     jobs: Jobs,
@@ -34,9 +34,9 @@ struct Inner {
 
 #[derive(Default)]
 struct Lock {
-    /// By service.
+    /// The current holders, by service.
     at_work: BTreeMap<usize, Holder>,
-    /// The greatest token of those who had it alone, and of all.
+    /// The highest token of an exclusive holder. `newest` is the highest token of any holder.
     newest_alone: i64,
     newest: i64,
 }
@@ -45,22 +45,22 @@ struct Lock {
 struct Holder {
     token: i64,
     share: Share,
-    /// It was frozen, and has done nothing since.
+    /// The holder was paused and has taken no step since.
     stands_still: bool,
 }
 
-/// With whom a holder shares.
+/// How a holder shares a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Share {
     Alone,
-    /// With others who do.
+    /// Shared with other readers.
     Readers,
-    /// With so many less one.
+    /// Shared among at most this many holders.
     Permits(usize),
 }
 
 impl Lock {
-    /// Why a service may not work with this token now.
+    /// Returns the reason why a service may not work with this token now, if any.
     fn objection(&self, service: usize, token: i64, share: Share) -> Option<String> {
         let newest = match share {
             Share::Alone => self.newest,
@@ -86,7 +86,7 @@ impl Lock {
     }
 }
 
-/// Somebody at work under a lock, until it is dropped.
+/// A guard that marks a service as working under a lock until it is dropped.
 pub(super) struct AtWork {
     ledger: Ledger,
     lock: &'static str,
@@ -95,7 +95,7 @@ pub(super) struct AtWork {
 }
 
 impl AtWork {
-    /// The holder does something: it still has to be one.
+    /// Records a step by the holder, and checks that it still holds the lock.
     pub(super) fn step(&self) {
         let mut inner = self.ledger.inner.lock();
         let Some(lock) = inner.locks.get_mut(self.lock) else {
@@ -148,13 +148,13 @@ impl Ledger {
         ));
     }
 
-    /// That something rare was seen.
+    /// Records that a rare event occurred.
     pub(super) fn mark(&self, what: &str) {
         self.trace.note(what);
         self.recorder.mark(what);
     }
 
-    /// A service stands still from now on.
+    /// Records that a service is paused.
     pub(super) fn froze(&self, service: usize) {
         self.mark("service frozen");
         for lock in self.inner.lock().locks.values_mut() {
@@ -164,7 +164,7 @@ impl Ledger {
         }
     }
 
-    /// Somebody begins to work under a lock.
+    /// Records that a service starts to work under a lock.
     pub(super) fn enter(
         &self,
         lock: &'static str,
@@ -177,7 +177,7 @@ impl Ledger {
         let there = inner.locks.entry(lock).or_default();
         let is_known = there.newest == token;
         let objection = there.objection(service, token, share);
-        // Two believe now that it is theirs.
+        // Two services now believe that they hold the lock.
         let has_two = share == Share::Alone && !there.at_work.is_empty();
         there.newest = there.newest.max(token);
         if share == Share::Alone {
@@ -220,7 +220,7 @@ impl Ledger {
         }
     }
 
-    /// A write that only the holder can make was made.
+    /// Records a successful write that only the lock's holder can make.
     pub(super) fn guarded(&self, lock: &str, token: i64, zxid: i64) {
         self.recorder.update(|history| {
             history.guarded.push(GuardedWrite {
@@ -232,12 +232,12 @@ impl Ledger {
         });
     }
 
-    /// A count was asked for: until more is known, nobody knows whether it is made.
+    /// Records an increment request, whose outcome is unknown until `counted` is called.
     pub(super) fn asked_to_count(&self) {
         self.inner.lock().unknown += 1;
     }
 
-    /// The outcome.
+    /// Records the outcome of an increment.
     pub(super) fn counted(&self, outcome: Outcome) {
         let mut inner = self.inner.lock();
         match outcome {
@@ -250,7 +250,7 @@ impl Ledger {
         }
     }
 
-    /// The counter in the end.
+    /// Checks the counter's final value.
     pub(super) fn judge_count(&self, value: i64) {
         let (counted, unknown) = {
             let inner = self.inner.lock();
@@ -264,18 +264,18 @@ impl Ledger {
         }
     }
 
-    /// Notes what became of a job.
+    /// Records the outcome of a job.
     pub(super) fn jobs(&self, note: impl FnOnce(&mut Jobs)) {
         note(&mut self.inner.lock().jobs);
     }
 
-    /// The jobs that were left on the queue in the end.
+    /// Checks the jobs that remain in the queue at the end.
     pub(super) fn judge_jobs(&self, left: &[String]) {
         let wrong = self.inner.lock().jobs.judge(left);
         wrong.into_iter().for_each(|what| self.violation(what));
     }
 
-    /// Notes how much was done.
+    /// Adds the totals of increments and jobs to the history.
     pub(super) fn end(&self) {
         let inner = self.inner.lock();
         let counts = [
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn counts_that_were_lost_or_made_twice_are_noticed() {
+    async fn lost_or_duplicated_increments_are_detected() {
         for (value, is_right) in [(1, false), (2, true), (3, true), (4, false)] {
             let ledger = ledger();
             for outcome in [
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn two_at_work_under_one_lock_are_noticed_and_one_after_the_other_is_right() {
+    async fn concurrent_holders_are_detected_and_sequential_holders_are_accepted() {
         let ledger = ledger();
         drop(ledger.enter(LOCK, Share::Alone, 0, 1, 5));
         let _first = ledger.enter(LOCK, Share::Alone, 1, 1, 6);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_token_that_does_not_grow_is_noticed() {
+    async fn non_increasing_tokens_are_detected() {
         let ledger = ledger();
         drop(ledger.enter(LOCK, Share::Alone, 0, 1, 6));
         drop(ledger.enter(LOCK, Share::Alone, 1, 1, 6));
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_stood_still_may_be_followed_but_may_not_go_on() {
+    async fn paused_holder_may_be_replaced_but_must_not_resume() {
         let ledger = ledger();
         let sleeper = ledger.enter(LOCK, Share::Alone, 0, 1, 5);
         ledger.froze(0);
