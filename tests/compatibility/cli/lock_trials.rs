@@ -1,12 +1,12 @@
-//! Never two at once: commands compete for locks while one thing goes wrong.
+//! Tests mutual exclusion: commands compete for locks while one fault is injected.
 //!
-//! Of each pair, half of them `quorate lock` and half `quorate elect`, one holds and one waits; the holder's process,
-//! its guard, its server or its network fails. The commands themselves are the witnesses: as long as anything of one
-//! lives, it has the file lock that the other takes when it begins, and each writes its token into one record, step by
-//! step.
+//! Half of the pairs use `quorate lock` and half `quorate elect`. In each pair one contender holds and one
+//! waits, and then the holder's process, guard, server or network fails. The commands detect overlap
+//! themselves: while any process of one is alive, it holds a file lock that the other tries to take when it
+//! starts. Both also append their token to a shared record at every step.
 //!
-//! `QUORATE_TRIALS=200` is for so many pairs with each fault (`just lock-trials 200`), `QUORATE_TRIAL_SERVERS=apache`
-//! for Apache ZooKeeper's servers.
+//! `QUORATE_TRIALS=200` sets the number of pairs per fault (`just lock-trials 200`).
+//! `QUORATE_TRIAL_SERVERS=apache` uses Apache ZooKeeper servers.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -24,10 +24,11 @@ use quorate_tests::this_test::{number, say, until};
 
 use crate::cli::run::command_at;
 
-/// Pairs that are tried at the same time: more would mostly wait for a processor.
+/// The number of pairs that run concurrently. More would mostly wait for a CPU.
 const TOGETHER: usize = 10;
 
-/// What the command does. What does the work is in a session of its own, and deaf, so that only being killed ends it.
+/// The script that runs under the lock. Its worker runs in its own session and ignores SIGTERM, so it must
+/// be killed.
 const WORK: &str = r#"
 exec 9>>"$RECORD.held"
 flock -n 9 || echo "two $TOKEN" >>"$RECORD"
@@ -41,7 +42,7 @@ sleep 60
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
-    /// SIGSTOP, and SIGCONT when the other has it.
+    /// SIGSTOP, then SIGCONT once the waiter has the lock.
     HolderStopped,
     HolderKilled,
     GuardKilled,
@@ -51,7 +52,7 @@ enum Fault {
 }
 
 #[test]
-fn a_holder_or_its_guard_or_its_network_fails() {
+fn lock_stays_exclusive_when_the_holder_its_guard_or_its_network_fails() {
     try_faults(
         1,
         &[
@@ -63,9 +64,9 @@ fn a_holder_or_its_guard_or_its_network_fails() {
     );
 }
 
-/// The holder loses its server, and the other has one that is well.
+/// The holder loses its server, while the waiter is connected to a healthy one.
 #[test]
-fn the_server_of_a_holder_fails() {
+fn lock_stays_exclusive_when_the_server_of_the_holder_fails() {
     try_faults(
         3,
         &[
@@ -95,7 +96,7 @@ fn try_faults(servers: u64, faults: &[(&str, Fault)]) {
     }
 }
 
-/// Returns how long it took at most until the second had its lock.
+/// Runs one batch of pairs, and returns the time from the fault until every waiter had its lock.
 fn round(ensemble: &mut Ensemble, fault: Fault, numbers: &[usize]) -> Duration {
     let proxy = Proxy::start(ensemble.address(1)).unwrap();
     let folder = tempfile::tempdir().unwrap();
@@ -120,7 +121,7 @@ fn round(ensemble: &mut Ensemble, fault: Fault, numbers: &[usize]) -> Duration {
     wait_for(1);
     let well = ensemble.ids().len() as u64;
     let others = contenders(ensemble.address(well));
-    // They are in the line by the time that it matters, or come in later: either must hold.
+    // The waiters may queue before or after the fault. Exclusion must hold either way.
     sleep(Duration::from_millis(300));
     let began = Instant::now();
     for holder in &holders {
@@ -148,7 +149,7 @@ fn round(ensemble: &mut Ensemble, fault: Fault, numbers: &[usize]) -> Duration {
         Fault::NetworkCut => proxy.release(),
         _ => {}
     }
-    // Whatever the first would still do, it does now.
+    // Give the former holders time to take any further step.
     sleep(Duration::from_millis(300));
     drop(others);
     for holder in holders {
@@ -160,10 +161,10 @@ fn round(ensemble: &mut Ensemble, fault: Fault, numbers: &[usize]) -> Duration {
     took
 }
 
-/// `quorate lock`, with its command.
+/// A `quorate lock` or `quorate elect` process with its command.
 struct Contender {
     child: Child,
-    /// What the commands write down, the other's as well.
+    /// The file that both commands of a pair append to.
     record: PathBuf,
 }
 
@@ -188,7 +189,7 @@ impl Contender {
         send_signal(self.child.id(), with).unwrap();
     }
 
-    /// Its only child, whichever of its threads has started it.
+    /// The PID of the guard: the process's only child, which any of its threads may have started.
     fn guard(&self) -> u32 {
         let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
         let children = threads
@@ -197,7 +198,7 @@ impl Contender {
         children.collect::<String>().trim().parse().unwrap()
     }
 
-    /// Waits until so many commands have begun.
+    /// Waits until `commands` commands have started.
     fn wait_for(&self, commands: usize) {
         until(|| {
             let steps = fs::read_to_string(&self.record).unwrap_or_default();
@@ -217,7 +218,7 @@ impl Drop for Contender {
     }
 }
 
-/// Nobody has found another at work, and no token comes after a greater one.
+/// Asserts that the commands never overlapped and that tokens never decreased.
 fn judge(record: &Path, fault: Fault) {
     let steps = fs::read_to_string(record).unwrap();
     let mut last = 0;

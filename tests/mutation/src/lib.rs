@@ -1,69 +1,69 @@
-//! Mistakes that can be planted, to see whether the checks find them: a check that finds none of them has
-//! measured nothing. Each is one that some server of this kind has once made.
+//! Mutations: deliberate bugs that verify that the checks can detect real ones. Each is modelled on a bug
+//! that a server of this kind has had.
 //!
-//! The product's sources know nothing of this crate. The lines that make the mistakes are in
-//! `patches`, one for each file, and `plant` puts them into a copy of the sources.
+//! The product's sources do not refer to this crate. The mutated lines are in `patches`, one patch per
+//! file, and `plant` applies them to a copy of the sources.
 
 use std::cell::Cell;
 
-/// What can be planted. The comments name where it was seen, if it was.
+/// A mutation. Where a bug was observed in another system, its comment cites the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Canary {
     // Storage.
-    /// The log tells that a batch is durable before it is synced.
+    /// The log reports a batch as durable before it is synced.
     AckBeforeSync,
-    /// A vote is told to be durable before it is written.
+    /// A vote is reported as durable before it is written.
     VoteBeforeSync,
-    /// A failed sync of the log is tried again, and believed.
+    /// A failed log sync is retried, and the retry's success is trusted.
     SyncRetried,
     /// The name of a new segment is not made durable.
     SegmentNameNotSynced,
     /// The name of a new snapshot is not made durable.
     SnapshotNameNotSynced,
-    /// A snapshot gets its name before its contents are durable.
+    /// A snapshot gets its final name before its contents are durable.
     SnapshotNotSynced,
-    /// A snapshot counts, and older ones go, although nobody has read it back.
+    /// A snapshot is accepted, and older ones are deleted, without being read back.
     SnapshotNotReadBack,
-    /// Where the newest snapshot is damaged an older one is used, although the log does not go on from
-    /// there.
+    /// If the newest snapshot is damaged, an older one is used even though the log does not continue from
+    /// it.
     OlderSnapshotAnyway,
-    /// The name of the identity is not made durable.
+    /// The name of the identity file is not made durable.
     IdentityNameNotSynced,
-    /// A damaged batch at the end of the log is taken for one that was never finished.
+    /// A damaged batch at the end of the log is treated as an incomplete write.
     DamageCutOff,
-    /// A batch's checksum is not looked at.
+    /// A batch's checksum is not verified.
     ChecksumIgnored,
-    /// A start takes the first vote it reads for the last one.
+    /// Startup uses the first vote that it reads instead of the last.
     VoteRolledBack,
-    /// A start believes the last batch because it can read it.
+    /// Startup trusts the last batch because it is readable, and does not rewrite it.
     LastBatchNotRewritten,
-    /// A start leaves segments behind that hold nothing that counts.
+    /// Startup leaves stale segments behind.
     StaleSegmentsLeft,
-    /// Sectors full of zeros are written as they are.
+    /// All-zero sectors are written unmasked.
     ZerosNotMasked,
-    /// A snapshot says that it covers one entry more than it does (etcd #13766).
+    /// A snapshot claims to cover one more entry than it does (etcd #13766).
     SnapshotClaimsMore,
     /// A snapshot is taken while entries are applied (ZooKeeper's fuzzy snapshots).
     FuzzySnapshot,
     // Raft.
-    /// A vote is granted to whoever asks, however short its log.
+    /// A vote is granted to any candidate, however short its log.
     VoteForShorterLog,
     /// A minority counts as a quorum (OpenRaft #1802).
     QuorumOffByOne,
-    /// An answer of the last round confirms the next one (etcd #20418).
+    /// A response from the previous round confirms the next one (etcd #20418).
     ReusedReadIndex,
-    /// A leader confirms reads without asking anybody.
+    /// A leader confirms reads without contacting a quorum.
     ReadIndexWithoutQuorum,
-    /// A conflicting tail is kept, and what is appended does not replace it.
+    /// A conflicting log suffix is kept instead of being replaced by appended entries.
     ConflictNotTruncated,
-    /// A server that has lost its disk counts as before it has caught up.
+    /// A server that has lost its disk counts as a voter before it has caught up.
     EmptyDiskVotes,
-    // Gray failures. All were so in a release.
+    // Gray failures. Each was a bug in a release.
     /// A new election interrupts one that is still in progress.
     NoElectionPause,
     /// A vote that takes longer than the election timeout is ignored.
     LateVotesIgnored,
-    /// A leader with a slow disk gives way although its peers are no faster.
+    /// A leader with a slow disk resigns although its peers are no faster.
     ResignsOnAnySlowDisk,
     /// A leader whose entries reach no majority keeps leading.
     LostEntriesIgnored,
@@ -76,13 +76,13 @@ pub enum Canary {
     /// A new leader bisects its log for each follower, with one round trip per step.
     LogSearchBisects,
     // Sessions.
-    /// Reads that a follower answers are no sign of life.
+    /// Reads served by a follower do not keep the session alive.
     FollowerReadsDoNotTouch,
-    /// An expiry is valid though another leader has been elected since (etcd #12528).
+    /// An expiry is accepted although another leader has since been elected (etcd #12528).
     ExpiryByOldLeader,
-    /// A new leader goes on with the old deadlines.
+    /// A new leader keeps the old session deadlines.
     NoPardonAfterElection,
-    /// Whoever comes back too late gets a new session without being told (ClickHouse Keeper #116690).
+    /// A client that reconnects after expiry silently gets a new session (ClickHouse Keeper #116690).
     SilentNewSession,
     /// A wrong password ends the session.
     WrongPasswordClosesSession,
@@ -92,48 +92,48 @@ pub enum Canary {
     EphemeralLeftBehind,
     /// The sessions' ephemerals are missing from snapshots.
     EphemeralsNotInSnapshot,
-    /// Requests of a connection whose session has moved are done.
+    /// Requests are applied from a connection whose session has moved.
     MovedSessionMayWrite,
     // The tree.
     /// Sequence numbers come from the number of children.
     SequenceFromChildCount,
     /// A znode's child version is missing from snapshots.
     ChildVersionNotInSnapshot,
-    /// A failed multi leaves its first parts done.
+    /// A failed multi leaves its first parts applied.
     MultiAppliedInPart,
-    /// A set with a wrong version is done.
+    /// A set with the wrong version is applied.
     VersionNotChecked,
-    /// What a server applies depends on itself.
+    /// The result of applying an entry depends on the server.
     ServerDependentApply,
     // Watches.
-    /// The event comes after an answer that shows the change.
+    /// An event arrives after a response that shows the change.
     EventAfterData,
-    /// Watches are lost when a snapshot is installed, and the connection goes on.
+    /// Watches are lost when a snapshot is installed, while the connection stays open.
     WatchesLostOnInstall,
     /// A one-time watch fires twice.
     WatchFiredTwice,
-    /// What happened while a client was away is not told (ZooKeeper 1412).
+    /// Changes made while a client was disconnected are not reported (ZooKeeper 1412).
     SetWatchesIgnoresPast,
-    /// Of many watches that are set again, the last are forgotten (ZooKeeper 706).
+    /// When many watches are restored, the last ones are dropped (ZooKeeper 706).
     SetWatchesForgetsTail,
-    /// An event is sent to whoever may not read (CVE-2024-23944).
+    /// An event is sent to a client without read permission (CVE-2024-23944).
     EventWithoutAcl,
-    /// A retried write is done twice.
+    /// A retried write is applied twice.
     RetriedWriteDoneTwice,
     // Locks.
-    /// A holder goes on with its work though its lease is over.
+    /// A holder continues its work after its lease has ended.
     HolderGoesOn,
     /// The zxid that created the first contender is its token, although another was granted the lock since.
     CreationAlwaysGrants,
-    /// A ping is acknowledged before the leader has heard of it: who holds something believes for too
-    /// long that its session lives.
+    /// A ping is acknowledged before the leader learns of it, so a holder assumes for too long that its
+    /// session is alive.
     PingNotCounted,
     /// A session ends before it has been silent for its timeout.
     ExpiryTooEarly,
     // etcd's API.
-    /// Progress is told before the events that it covers (etcd #15220).
+    /// A progress notification precedes the events that it covers (etcd #15220).
     ProgressBeforeEvents,
-    /// An event is lost between those of the past and those to come (Xline #677).
+    /// An event is lost in the transition from historical to live events (Xline #677).
     EventLostBeforeLive,
     /// A watch from exactly the compacted revision is refused (kine #747).
     StartAtCompactedRefused,
@@ -143,36 +143,37 @@ pub enum Canary {
     OldRevisionInHeader,
     /// A server reads without having caught up.
     RangeWithoutReadIndex,
-    /// A lease ends half a second before its time.
+    /// A lease expires half a second early.
     LeaseEndsEarly,
-    // What operators do. All but the last two were so in the first release.
-    /// The addresses in the log are dialled though no file names them.
+    // Operator actions. All except the last two were bugs in the first release.
+    /// Addresses in the log are dialled although no configuration file lists them.
     AddressesOfTheLog,
-    /// A server whose data know only itself serves whatever its lines say.
+    /// A server whose data lists only itself serves regardless of its `server.N` lines.
     AloneWhateverTheLines,
-    /// A recovered or empty server that starts alone does not listen whether the others still call.
+    /// A recovered or empty server starts standalone without checking whether former peers still connect to
+    /// it.
     AloneWithoutListening,
-    /// A new ensemble has the id of the one before.
+    /// A new ensemble reuses its predecessor's ID.
     SameEnsembleAgain,
-    /// A new ensemble has zxids that clients have seen in the one before.
+    /// A new ensemble reuses zxids that clients have seen in its predecessor.
     SameZxidsAgain,
-    /// Servers without data found an ensemble without asking who has any.
+    /// Empty servers bootstrap an ensemble without checking whether a peer has data.
     FoundedWithoutAsking,
-    /// A second process with one server's data is taken for the first.
+    /// A second process with a copy of a server's data is accepted as that server.
     TwinAdmitted,
-    /// A server that was put back to an older state goes on as if nothing had happened.
+    /// A server that was restored to an older state continues as if it had lost nothing.
     OlderDataGoOn,
-    /// The members become those of the lines though only a minority has these.
+    /// The membership follows `server.N` lines that only a minority has.
     LinesOfMinority,
-    /// A server that does not serve does not say why.
+    /// A server that does not serve does not log why.
     SilentOutOfService,
-    /// Servers with the data of another ensemble are taken in.
+    /// Servers with another ensemble's data are admitted.
     OtherEnsembleAdmitted,
-    /// Data that clients have used give way to those of another server.
+    /// Data that clients have used is discarded in favour of another server's.
     UsedDataGiveWay,
-    /// Servers whose ensemble was given up for another go on with their old data.
+    /// Servers whose ensemble has been replaced continue with their old data.
     GivenUpGoOn,
-    // Membership changes. All were so in a release.
+    // Membership changes. Each was a bug in a release.
     /// Votes and acknowledgements count by server id, whichever data directory sends them.
     VotesCountById,
     /// A majority of empty servers bootstraps without the other voters, although no operator has asked for that.
@@ -181,7 +182,7 @@ pub enum Canary {
     DeletesAreNoUse,
     /// A resumed membership change keeps a server's `Joining` or `Leaving` stage.
     StageKeptOnResume,
-    /// Empty servers found an ensemble while a member that they do not list is calling.
+    /// Empty servers bootstrap an ensemble while a member that they do not list is connecting to them.
     FoundsWhileCalled,
     /// A restored copy fences the original wherever it runs.
     CopyElsewhereFences,
@@ -196,7 +197,7 @@ pub enum Canary {
 }
 
 impl Canary {
-    /// Those in the log and in the snapshots.
+    /// The mutations of the log and the snapshots.
     pub const STORAGE: [Self; 15] = [
         Self::AckBeforeSync,
         Self::VoteBeforeSync,
@@ -216,14 +217,14 @@ impl Canary {
     ];
 }
 
-/// Whether this build can make the mistakes: only one of the copy in `target/planted` can.
+/// Whether this build contains the mutations. Only a build of the copy in `target/planted` does.
 pub const HAS_SITES: bool = cfg!(feature = "sites");
 
 thread_local! {
     static PLANTED: Cell<Option<Canary>> = const { Cell::new(None) };
 }
 
-/// Whether a mistake is to be made: `planted!(AckBeforeSync)`.
+/// Returns true if a mutation is active: `planted!(AckBeforeSync)`.
 #[macro_export]
 macro_rules! planted {
     ($canary:ident) => {
@@ -236,7 +237,7 @@ pub fn is_planted(canary: Canary) -> bool {
     PLANTED.get() == Some(canary)
 }
 
-/// Plants a mistake in this thread in place of the one that was, or none.
+/// Sets or clears this thread's active mutation.
 pub fn plant(canary: Option<Canary>) {
     PLANTED.set(canary);
 }

@@ -1,9 +1,9 @@
-//! Several servers that are one ensemble: Apache ZooKeeper's or Quorate's.
+//! An ensemble of Apache ZooKeeper or Quorate server processes.
 //!
-//! Each server has a folder, an address and a process of its own, all made from one `zoo.cfg`, but for
-//! what a test gives to one of them: other `server.N` lines, another program. A test kills, freezes and
-//! stops single servers, and waits for what they say about themselves (`srvr`), never for time to pass.
-//! Processes are ended by their own ids, when the ensemble is dropped or when the test process exits.
+//! Each server has its own directory, address and process. All share one `zoo.cfg` template, although a
+//! test can give a server different `server.N` lines or a different program. Tests kill, pause and stop
+//! individual servers, and wait for their reported status (`srvr`), never for a fixed time. Processes are
+//! killed by PID when the ensemble is dropped or the test process exits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -25,25 +25,25 @@ use crate::prerequisites::{Need, require};
 use crate::process::{Finished, POLL, Process, Signal, die_with_this_process, run, succeed};
 use crate::server::{Product, apache_zookeeper_command, four_letter_word_within, quorate_binary};
 
-/// For anything that must come about in the end, on a machine that has other things to do.
+/// The timeout for anything that must eventually happen, generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(90);
-/// One question to one server; a frozen one takes the connection and never answers.
+/// The timeout for one four-letter word. A paused server accepts the connection but never responds.
 const WORD_LIMIT: Duration = Duration::from_secs(2);
 const VOTE_PATIENCE: Duration = Duration::from_secs(5);
 const CLIENT_PORT: u16 = 2181;
 const PEER_PORT: u16 = 2888;
 const ELECTION_PORT: u16 = 3888;
 
-/// The role a server says it has; `None` if it does not serve, or says nothing.
+/// The role that each server reports, or `None` if it is not serving or does not respond.
 pub type Roles = BTreeMap<u64, Option<String>>;
 
-/// Servers 1 to n.
+/// An ensemble of servers with the IDs 1 to n.
 #[derive(Debug)]
 pub struct Ensemble {
     product: Product,
-    /// Before the folder: their logs are shown when a test fails.
+    /// Declared before `folder` so that they are dropped first: their logs are shown when a test fails.
     servers: BTreeMap<u64, Server>,
-    /// The lines of all servers' `zoo.cfg` that are alike.
+    /// The `zoo.cfg` settings that all servers share.
     settings: BTreeMap<String, String>,
     pub network: Option<Network>,
     folder: TempDir,
@@ -55,31 +55,31 @@ struct Server {
     ip: IpAddr,
     process: Option<Process>,
     is_frozen: bool,
-    /// Not in the others' configuration: it is to join later.
+    /// Omitted from its peers' configuration because it joins later.
     is_stranger: bool,
     is_observer: bool,
-    /// What its file has instead of everybody's `server.N` lines.
+    /// Replaces the shared `server.N` lines in this server's file.
     lines: Option<Vec<String>>,
-    /// Elsewhere than in its folder.
+    /// Overrides the default data directory.
     data_dir: Option<PathBuf>,
     launch: Launch,
 }
 
-/// How processes of a server are begun.
+/// How a server's processes are launched.
 #[derive(Clone, Debug, Default)]
 pub struct Launch {
-    /// Another Quorate than the one that is tested.
+    /// A Quorate binary to run instead of the one under test.
     pub program: Option<PathBuf>,
-    /// Beside the path of its configuration.
+    /// Arguments that follow the configuration path.
     pub flags: Vec<String>,
-    /// A program and its arguments in front of the server's command, which becomes the server.
+    /// A program and arguments that prefix the server's command. The wrapper must `exec` the server.
     pub wrapper: Vec<String>,
     pub variables: Vec<(String, String)>,
 }
 
 impl Ensemble {
-    /// Servers that are not started yet, with short ticks and all four-letter words; in `network`,
-    /// or on loopback.
+    /// Creates stopped servers with short ticks and all four-letter words enabled, in `network` or on
+    /// loopback.
     pub fn new(product: Product, servers: u64, network: Option<Network>) -> io::Result<Self> {
         let folder = tempfile::Builder::new()
             .prefix("quorate-ensemble-")
@@ -93,11 +93,11 @@ impl Ensemble {
         };
         for (key, value) in [
             ("tickTime", "200"),
-            // 20 seconds to join and 4 seconds to fall behind: a busy machine needs the former.
+            // 20 seconds to join, which a busy machine needs, and 4 seconds to fall behind.
             ("initLimit", "100"),
             ("syncLimit", "20"),
             ("maxClientCnxns", "0"),
-            // Small log segments: a server reads all of them when it starts, and these start often.
+            // Small log segments, because a server reads all of them at startup and these restart often.
             ("preAllocSize", "8192"),
             ("minSessionTimeout", "400"),
             ("maxSessionTimeout", "60000"),
@@ -112,18 +112,18 @@ impl Ensemble {
         Ok(ensemble)
     }
 
-    /// Another server, which all know as an observer; not started.
+    /// Adds a server that all members list as an observer, without starting it.
     pub fn add_observer(&mut self, id: u64) -> io::Result<()> {
         self.add(id, false, true)
     }
 
-    /// Another server, which the others do not know; not started.
+    /// Adds a server that its peers do not list, without starting it.
     pub fn add_stranger(&mut self, id: u64) -> io::Result<()> {
         self.add(id, true, false)
     }
 
-    /// Whether the others are to know `id` when they are next started: it has joined, or left. A
-    /// stranger is not started with the others.
+    /// Sets whether peers omit `id` from their configuration at their next start, because it has left or
+    /// not yet joined. `start` skips such a server.
     pub fn set_stranger(&mut self, id: u64, is_stranger: bool) {
         self.server_mut(id).is_stranger = is_stranger;
     }
@@ -153,58 +153,56 @@ impl Ensemble {
         fs::write(self.data_dir(id).join("myid"), format!("{id}\n"))
     }
 
-    /// From its first start on, the data of `id` is elsewhere.
+    /// Sets the data directory of `id`. Call this before its first start.
     pub fn set_data_dir(&mut self, id: u64, path: &Path) -> io::Result<()> {
         self.server_mut(id).data_dir = Some(path.to_owned());
         self.make_data_dir(id)
     }
 
-    /// All that a server that does not run has stored is gone.
+    /// Deletes all data of a stopped server.
     pub fn lose_data(&mut self, id: u64) -> io::Result<()> {
         fs::remove_dir_all(self.data_dir(id))?;
         self.make_data_dir(id)
     }
 
-    /// From its next start on, the file of `id` has these `server.N` lines, and not those that all have;
-    /// with `None` it has those again.
+    /// Replaces the shared `server.N` lines in the file of `id` from its next start. `None` restores them.
     pub fn set_lines(&mut self, id: u64, lines: Option<Vec<String>>) {
         self.server_mut(id).lines = lines;
     }
 
-    /// The next processes of `id` are of this product, and go on with the same `zoo.cfg` and the same data.
+    /// Runs `id` as `product` from its next start, with the same `zoo.cfg` and data.
     pub fn set_product(&mut self, id: u64, product: Product) {
         self.server_mut(id).product = product;
     }
 
-    /// What the next processes of `id` are begun by.
+    /// The launch options for future processes of `id`.
     pub fn launch(&mut self, id: u64) -> &mut Launch {
         &mut self.server_mut(id).launch
     }
 
-    /// A server that does not run gets another address, on loopback. Whoever is started from now on finds
-    /// it in its file.
+    /// Gives a stopped server a new loopback address. Servers that start later have it in their files.
     pub fn change_address(&mut self, id: u64) {
         assert!(self.server(id).process.is_none(), "server {id} runs");
         self.server_mut(id).ip = reserve_address().into();
     }
 
-    /// Adds or replaces a line of every `zoo.cfg`; counts from a server's next start on.
+    /// Adds or replaces a setting in every `zoo.cfg`, effective from each server's next start.
     pub fn set(&mut self, key: &str, value: &str) {
         self.settings.insert(key.to_owned(), value.to_owned());
     }
 
-    /// Takes away a line that all servers have by default.
+    /// Removes a default setting from every `zoo.cfg`.
     pub fn unset(&mut self, key: &str) {
         self.settings.remove(key);
     }
 
-    /// As [`Ensemble::set`].
+    /// The builder form of [`Ensemble::set`].
     pub fn with(mut self, key: &str, value: &str) -> Self {
         self.set(key, value);
         self
     }
 
-    /// What [`Ensemble::set`] was last told.
+    /// The current value of a setting; see [`Ensemble::set`].
     pub fn setting(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str)
     }
@@ -217,7 +215,7 @@ impl Ensemble {
         self.servers.keys().copied().collect()
     }
 
-    /// All servers but this one.
+    /// All server IDs except `than`.
     pub fn others(&self, than: u64) -> Vec<u64> {
         let ids = self.servers.keys().copied();
         ids.filter(|id| *id != than).collect()
@@ -230,22 +228,22 @@ impl Ensemble {
         awake.map(|(id, _)| *id).collect()
     }
 
-    /// Whether its process is there, frozen or not.
+    /// Whether `id` has a process, frozen or not.
     pub fn runs(&self, id: u64) -> bool {
         self.server(id).process.is_some()
     }
 
-    /// The id of its process, while it runs.
+    /// The PID of `id`, if it is running.
     pub fn pid(&self, id: u64) -> Option<u32> {
         self.server(id).process.as_ref().map(Process::id)
     }
 
-    /// Where clients connect to `id`.
+    /// The client address of `id`.
     pub fn address(&self, id: u64) -> SocketAddr {
         SocketAddr::new(self.server(id).ip, CLIENT_PORT)
     }
 
-    /// Where clients connect to `id` that are to be cut off from it; see [`Network::client_address`].
+    /// The address of `id` for clients that a test will partition from it; see [`Network::client_address`].
     pub fn client_address(&self, id: u64) -> SocketAddr {
         match &self.network {
             Some(network) => SocketAddr::new(network.client_address(id), CLIENT_PORT),
@@ -258,24 +256,24 @@ impl Ensemble {
         ids.map(|id| (id, self.address(id))).collect()
     }
 
-    /// As clients take it: `host:port,host:port`.
+    /// The connect string for all servers: `host:port,host:port`.
     pub fn connect_string(&self) -> String {
         let addresses = self.addresses().into_iter();
         let addresses: Vec<String> = addresses.map(|(_, address)| address.to_string()).collect();
         addresses.join(",")
     }
 
-    /// The line that names `id` to the others, in the form of reconfig.
+    /// The `server.N` line of `id`, in the format of `reconfig`.
     pub fn member_line(&self, id: u64) -> String {
         format!("server.{id}={}", self.member(id))
     }
 
-    /// The lines that name these servers.
+    /// The `server.N` lines of these servers.
     pub fn member_lines(&self, ids: &[u64]) -> Vec<String> {
         ids.iter().map(|id| self.member_line(*id)).collect()
     }
 
-    /// Where clients connect to `id`, in the older form, which names no members.
+    /// The client address of `id` as legacy `clientPortAddress` and `clientPort` lines.
     pub fn port_lines(&self, id: u64) -> Vec<String> {
         let ip = self.address(id).ip();
         let lines = format!("clientPortAddress={ip}\nclientPort={CLIENT_PORT}");
@@ -288,7 +286,7 @@ impl Ensemble {
             true => (server.ip, "observer"),
             false => (server.ip, "participant"),
         };
-        // In a network of its own a server has a second address for clients.
+        // In a test network, a server has a second address for clients.
         let clients = match &self.network {
             Some(_) => CLIENT_PORT.to_string(),
             None => format!("{ip}:{CLIENT_PORT}"),
@@ -305,7 +303,7 @@ impl Ensemble {
         set.unwrap_or_else(|| self.folder(id).join("data"))
     }
 
-    /// All that `id` has printed, by all its processes.
+    /// The combined output of all processes of `id`.
     pub fn log(&self, id: u64) -> String {
         let bytes = fs::read(self.folder(id).join("server.log")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
@@ -338,7 +336,7 @@ impl Ensemble {
         text
     }
 
-    /// Starts a server and waits for nothing.
+    /// Starts a server without waiting for it to serve.
     pub fn spawn(&mut self, id: u64) -> io::Result<()> {
         assert!(self.server(id).process.is_none(), "server {id} runs");
         let command = self.command(id, &self.write_config(id)?)?;
@@ -357,17 +355,17 @@ impl Ensemble {
         Ok(())
     }
 
-    /// Writes the `zoo.cfg` of a server; returns where it is.
+    /// Writes a server's `zoo.cfg` and returns its path.
     pub fn write_config(&self, id: u64) -> io::Result<PathBuf> {
         let config = self.folder(id).join("zoo.cfg");
-        // Apache ZooKeeper writes to its configuration, once, and to a file beside it.
+        // Apache ZooKeeper rewrites its configuration and adds a file next to it, so write it only once.
         if self.product == Product::Quorate || !config.exists() {
             fs::write(&config, self.zoo_cfg(id))?;
         }
         Ok(config)
     }
 
-    /// What starts a server.
+    /// Builds the command that starts a server.
     pub fn command(&self, id: u64, config: &Path) -> io::Result<Command> {
         let (product, launch) = (self.server(id).product, &self.server(id).launch);
         let mut program = match (product, &launch.program) {
@@ -392,7 +390,7 @@ impl Ensemble {
                 command
             }
         };
-        // Java reads its own properties from nowhere else; Quorate has them in the file.
+        // ZooKeeper reads these only as Java system properties; Quorate reads them from the file.
         let settings = self.settings.iter();
         let properties = settings.filter(|(key, _)| key.starts_with("java."));
         let properties = properties.map(|(key, value)| format!("-D{key}={value} "));
@@ -405,7 +403,7 @@ impl Ensemble {
         Ok(command)
     }
 
-    /// Starts all servers that do not run and waits until all serve and one leads.
+    /// Starts all stopped members, waits until all serve and one leads, and returns the leader.
     pub fn start(&mut self) -> io::Result<u64> {
         let is_first = self.ids().into_iter().all(|id| self.log(id).is_empty());
         for id in self.ids() {
@@ -439,12 +437,12 @@ impl Ensemble {
         }
         let members = text.lines().filter(|it| it.starts_with("server."));
         let heard = members.filter(|it| !it.contains("\tsilent\t"));
-        // All have the entry that gives it.
+        // Equal zxids show that all members have the entry that grants the vote.
         let zxids: BTreeSet<_> = heard.map(|line| line.rsplit('\t').next()).collect();
         !text.starts_with("server_id") || (zxids.len() == 1 && !text.contains("\tjoins\t"))
     }
 
-    /// How the members are; empty where there is no such word, or no other server.
+    /// The leader's `peer` output. Empty if that command is unsupported or no other server is awake.
     fn peers(&self, leader: u64) -> String {
         match self.server(leader).product == Product::Quorate && self.awake().len() > 1 {
             true => self.word(leader, "peer").unwrap_or_default(),
@@ -452,7 +450,7 @@ impl Ensemble {
         }
     }
 
-    /// Waits until every server that runs serves, and one of them leads; returns which.
+    /// Waits until every awake server serves and one of them leads, and returns the leader.
     pub fn wait_until_all_serve(&mut self) -> io::Result<u64> {
         let awake = self.awake();
         let mut gives_up = None;
@@ -461,7 +459,7 @@ impl Ensemble {
                 let all = roles.values().all(Option::is_some);
                 leader_of(roles).filter(|_| all)
             })?;
-            // One that has joined has its vote a moment later, unless a test keeps it from that.
+            // A server that has joined gets its vote shortly afterwards, unless the test prevents that.
             let gives_up = *gives_up.get_or_insert_with(|| Instant::now() + VOTE_PATIENCE);
             if !self.peers(leader).contains("\tjoins\t") || Instant::now() >= gives_up {
                 return Ok(leader);
@@ -503,12 +501,12 @@ impl Ensemble {
         }
     }
 
-    /// Waits until one of `among` leads; returns which.
+    /// Waits until one of `among` leads, and returns it.
     pub fn wait_for_leader(&mut self, among: &[u64]) -> io::Result<u64> {
         self.wait_for("a leader", among, leader_of)
     }
 
-    /// Waits until what `among` say about themselves makes `reached` return something.
+    /// Polls the roles of `among` until `reached` returns a value.
     pub fn wait_for<T>(
         &mut self,
         what: &str,
@@ -531,7 +529,7 @@ impl Ensemble {
         }
     }
 
-    /// What each of `among` says about itself now.
+    /// Queries the current role of each server in `among`.
     pub fn roles(&self, among: &[u64]) -> Roles {
         thread::scope(|scope| {
             let ask = |id| (id, scope.spawn(move || self.role(id)));
@@ -542,7 +540,7 @@ impl Ensemble {
         })
     }
 
-    /// Who leads, of those that are awake; waits until somebody does.
+    /// Waits until an awake server leads, and returns it.
     pub fn leader(&mut self) -> io::Result<u64> {
         let awake = self.awake();
         self.wait_for_leader(&awake)
@@ -556,7 +554,7 @@ impl Ensemble {
         follower.ok_or_else(|| io::Error::other("there is nobody but the leader"))
     }
 
-    /// A server that ended by itself is an error.
+    /// Returns an error if a server has exited unexpectedly.
     pub fn check_running(&mut self) -> io::Result<()> {
         for (id, server) in &mut self.servers {
             if let Some(process) = &mut server.process
@@ -578,8 +576,8 @@ impl Ensemble {
         self.servers.iter().filter_map(tail).collect()
     }
 
-    /// How a server ended that did so by itself; from then on it does not run. `None` if it does, or if
-    /// this is known already.
+    /// Returns the status of a server that has exited, and marks it as stopped. Returns `None` if it is
+    /// still running or already marked as stopped.
     pub fn take_exit(&mut self, id: u64) -> Option<ExitStatus> {
         let server = self.server_mut(id);
         let status = server.process.as_mut()?.exit_status()?;
@@ -588,14 +586,14 @@ impl Ensemble {
         Some(status)
     }
 
-    /// The role that `id` says it has; `None` if it does not serve.
+    /// The role that `id` reports, or `None` if it is not serving.
     pub fn role(&self, id: u64) -> Option<String> {
         let text = self.word(id, "srvr").ok()?;
         let line = text.lines().find_map(|line| line.strip_prefix("Mode: "))?;
         Some(line.to_owned())
     }
 
-    /// SIGKILL, and gone.
+    /// Kills a server with SIGKILL and waits for it to exit.
     pub fn kill(&mut self, id: u64) {
         let server = self.server_mut(id);
         server.is_frozen = false;
@@ -604,32 +602,32 @@ impl Ensemble {
         }
     }
 
-    /// SIGSTOP: it keeps its connections and does nothing.
+    /// Pauses a server with SIGSTOP. Its connections stay open.
     pub fn freeze(&mut self, id: u64) -> io::Result<()> {
         self.signal(id, Signal::STOP)?;
         self.server_mut(id).is_frozen = true;
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes a server with SIGCONT.
     pub fn thaw(&mut self, id: u64) -> io::Result<()> {
         self.signal(id, Signal::CONT)?;
         self.server_mut(id).is_frozen = false;
         Ok(())
     }
 
-    /// SIGTERM; waits until the process has ended.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn stop(&mut self, id: u64) -> io::Result<ExitStatus> {
         self.signal(id, Signal::TERM)?;
         self.wait_exit(id)
     }
 
-    /// Waits until a server has ended by itself.
+    /// Waits for a server to exit.
     pub fn wait_exit(&mut self, id: u64) -> io::Result<ExitStatus> {
         self.wait_exit_within(id, PATIENCE)
     }
 
-    /// As [`Ensemble::wait_exit`], within another limit.
+    /// Like [`Ensemble::wait_exit`], with a custom timeout.
     pub fn wait_exit_within(&mut self, id: u64, limit: Duration) -> io::Result<ExitStatus> {
         let deadline = Instant::now() + limit;
         loop {
@@ -651,8 +649,8 @@ impl Ensemble {
         process?.signal(signal)
     }
 
-    /// Does something to all syncs of `id`, in the words of strace, until what is returned is dropped;
-    /// `None` if strace cannot attach, as when the server has exited.
+    /// Injects the fault `how`, in strace syntax, into all syncs of `id` until the returned process is
+    /// dropped. Returns `None` if strace cannot attach, for example because the server has exited.
     pub fn spoil_syncs(&self, id: u64, how: &str) -> Option<Process> {
         require(&[Need::Strace]);
         let pid = self.pid(id)?;
@@ -672,7 +670,7 @@ impl Ensemble {
         None
     }
 
-    /// What an operator's command says of `id`: `quorate VERB zoo.cfg`, and more words.
+    /// Runs `quorate VERB zoo.cfg` for `id`, followed by the arguments in `more`.
     pub fn quorate(&self, id: u64, verb: &str, more: &[&str]) -> io::Result<Finished> {
         let mut command = isolated(quorate_binary()?);
         command.args([verb, "zoo.cfg"]).args(more);
@@ -680,24 +678,25 @@ impl Ensemble {
         run(command, "", PATIENCE)
     }
 
-    /// The answer of `id` to a four-letter word.
+    /// Sends a four-letter word to `id` and returns the response.
     pub fn word(&self, id: u64, word: &str) -> io::Result<String> {
         four_letter_word_within(self.address(id), word.as_bytes(), WORD_LIMIT)
     }
 }
 
-/// Whether there are threads of a process that nobody traces.
+/// Whether a process has any untraced thread.
 fn has_free_threads(pid: u32) -> bool {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter();
     let mut threads = threads.flatten().flatten();
     threads.any(|thread| {
-        // One that has ended meanwhile needs no tracer.
+        // A thread that has since exited needs no tracer.
         let status = fs::read_to_string(thread.path().join("status"));
         status.is_ok_and(|status| status.contains("TracerPid:\t0\n"))
     })
 }
 
-/// The one that leads. Of two that say so, one has not heard of its end yet.
+/// The leader, if exactly one server claims that role. If two do, one has not yet noticed that it was
+/// deposed.
 fn leader_of(roles: &Roles) -> Option<u64> {
     let leads = |role: &Option<String>| matches!(role.as_deref(), Some("leader" | "standalone"));
     let mut leaders = roles.iter().filter(|(_, role)| leads(role));
@@ -705,7 +704,7 @@ fn leader_of(roles: &Roles) -> Option<u64> {
     leaders.next().is_none().then_some(*leader)
 }
 
-/// Copies a stopped server's folder over whatever is at `to`.
+/// Copies a stopped server's directory to `to`, replacing anything there.
 pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;

@@ -1,4 +1,4 @@
-//! One ensemble, its clients and what is done to them, from the first start to the verdict.
+//! A fault test: an ensemble, its clients and the injected faults, from startup to the verdict.
 #![expect(
     clippy::unwrap_used,
     reason = "a test fails where a server does not do what it is told"
@@ -23,25 +23,27 @@ use crate::recording::{Behaviour, Clients, Clock};
 use crate::server::Product;
 use crate::this_test::{self, say};
 
-/// Of clients that stay with what they have; longer than any fault lasts.
+/// The session timeout of clients that keep their sessions. It outlasts any fault.
 const STEADY: Duration = Duration::from_secs(40);
-/// Of clients that move, and leave sessions to expire: what they leave has to be waited for.
+/// The session timeout of clients that move and abandon sessions. It is short because the test waits for
+/// their expiry.
 pub const RESTLESS: Duration = Duration::from_secs(3);
-/// How many clients move.
+/// How many clients move between servers.
 const RESTLESS_CLIENTS: usize = 2;
-/// Writes acknowledged between two faults, to have something at stake.
+/// The number of writes acknowledged between two faults, so that there is data to lose.
 const WRITES: u64 = 100;
-/// Between two turns of a client; without the log, more orders have to be searched through.
+/// The pause between a client's turns. It is longer without the log, because more orders must then be
+/// searched.
 const THINK: Duration = Duration::from_millis(25);
 const THINK_WITHOUT_LOG: Duration = Duration::from_millis(75);
-/// Requests that a client has under way at once.
+/// The most requests that a client has in flight.
 const WINDOW: usize = 8;
-/// A setting: 0 has servers keep their whole log, which then is what the verdict rests on.
+/// The purge setting. With 0, servers keep their whole log, and the checker uses it as its oracle.
 pub const PURGE: &str = "autopurge.purgeInterval";
-/// For tests in which servers have to cut their logs: the verdict does without.
+/// The setting for tests in which servers must purge their logs. The checker then works without the log.
 pub const CUTS_LOG: (&str, &str) = (PURGE, "1");
 
-/// What the one who makes the faults has at hand. A test fails where it cannot do what it is told.
+/// The context in which a test injects faults. Its methods fail the test on any error.
 pub struct Scene {
     pub ensemble: Ensemble,
     pub rng: StdRng,
@@ -51,7 +53,7 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// Starts the ensemble, and has clients work on it.
+    /// Starts the ensemble and its clients.
     pub fn begin(mut ensemble: Ensemble, behaviours: &[Behaviour]) -> Self {
         let begun = Instant::now();
         let seed = this_test::seed();
@@ -69,7 +71,7 @@ impl Scene {
         scene
     }
 
-    /// Ends all, and fails the test if anything was violated.
+    /// Stops the clients and servers, and fails the test on any violation.
     pub fn judge(mut self) -> Tally {
         let keeps_log = keeps_log(&self.ensemble);
         let (mut history, violations) =
@@ -82,7 +84,7 @@ impl Scene {
         tally
     }
 
-    /// Waits until so many more writes are acknowledged.
+    /// Waits until `more` further writes are acknowledged.
     pub fn writes(&mut self, more: u64) {
         if !self.clients.recorder.wait_for_writes(more, PATIENCE) {
             let roles = self.ensemble.roles(&self.ensemble.ids());
@@ -91,14 +93,15 @@ impl Scene {
         }
     }
 
-    /// Some writes, and then a moment that has nothing to do with them.
+    /// Waits for some writes and then for a random delay, so that the next fault is not aligned with a
+    /// write.
     pub fn load(&mut self) {
         let more = self.rng.random_range(1..2 * WRITES);
         self.writes(more);
         thread::sleep(Duration::from_micros(self.rng.random_range(0..20_000)));
     }
 
-    /// Something is about to happen to these servers: their clients may notice.
+    /// Records the start of a fault on these servers, which their clients may notice.
     pub fn disturb(&mut self, servers: &[u64]) {
         self.faults.push(Fault {
             what: "disturbance".to_owned(),
@@ -111,7 +114,7 @@ impl Scene {
         self.clients.disturbed.set(&disturbed);
     }
 
-    /// Nothing is in the way of any server any more.
+    /// Records that all faults have ended.
     fn settle(&mut self) {
         let now = self.clients.recorder.now();
         for fault in &mut self.faults {
@@ -120,7 +123,7 @@ impl Scene {
         self.clients.disturbed.set(&BTreeSet::new());
     }
 
-    /// SIGKILL.
+    /// Kills these servers with SIGKILL.
     pub fn kill(&mut self, servers: &[u64]) {
         self.disturb(servers);
         for server in servers {
@@ -132,7 +135,7 @@ impl Scene {
         self.ensemble.leader().unwrap()
     }
 
-    /// A server that does not lead, any of them.
+    /// A random awake server other than the leader.
     pub fn follower(&mut self) -> u64 {
         let leader = self.leader();
         let mut others = self.ensemble.awake();
@@ -140,13 +143,13 @@ impl Scene {
         *others.choose(&mut self.rng).unwrap()
     }
 
-    /// So many servers, the leader among them or not.
+    /// Picks `count` random servers, which may include the leader.
     pub fn some(&mut self, count: usize) -> Vec<u64> {
         let ids = self.ensemble.ids();
         ids.choose_multiple(&mut self.rng, count).copied().collect()
     }
 
-    /// All links and all servers are well again, and clients are served.
+    /// Heals all links and servers, and waits until clients are served.
     pub fn recover(&mut self) {
         if let Some(network) = &mut self.ensemble.network {
             network.set_weather(&Weather::new()).unwrap();
@@ -164,18 +167,18 @@ impl Scene {
     }
 }
 
-/// Whether the verdict can rest on the log.
+/// Whether the checker can use the log as its oracle.
 pub fn keeps_log(ensemble: &Ensemble) -> bool {
     ensemble.product() == Product::Quorate && ensemble.setting(PURGE) == Some("0")
 }
 
-/// Starts the ensemble, has clients work on it while `faults` happen, and judges what they saw.
+/// Starts the ensemble, runs clients while `faults` executes, and checks their history.
 pub fn play(ensemble: Ensemble, faults: impl FnOnce(&mut Scene)) -> Tally {
     let behaviours = behaviours(&ensemble);
     play_with(ensemble, &behaviours, faults)
 }
 
-/// As [`play`], with these clients.
+/// Like [`play`], with the given clients.
 pub fn play_with(
     ensemble: Ensemble,
     behaviours: &[Behaviour],
@@ -189,7 +192,7 @@ pub fn play_with(
     scene.judge()
 }
 
-/// A steady client for each server, and some that are not.
+/// One steady client for each server, plus some restless ones.
 fn behaviours(ensemble: &Ensemble) -> Vec<Behaviour> {
     let ids = ensemble.ids();
     let steady = ids.iter().map(|id| (*id, STEADY, false));
@@ -210,11 +213,12 @@ fn behaviours(ensemble: &Ensemble) -> Vec<Behaviour> {
     all.map(behaviour).collect()
 }
 
-/// Fails the test if anything was violated, or if too little happened to say so.
+/// Fails the test on any violation, or if too little happened for the result to be meaningful.
 fn judge(history: &History, ensemble: &Ensemble, mut violations: Vec<String>) -> Tally {
     let verdict = check(history);
     violations.extend(verdict.violations.iter().map(ToString::to_string));
-    // Where the search gives up, all else still has its say; there has to be enough that it decided.
+    // The other checks still apply where the search gives up. The thresholds below require enough decided
+    // operations.
     for what in &verdict.undecided {
         say(&format!("undecided: {what}"));
     }
@@ -244,7 +248,7 @@ fn judge(history: &History, ensemble: &Ensemble, mut violations: Vec<String>) ->
     verdict.tally
 }
 
-/// Writes a history down, to be judged again: `just faults --judge FILE`; and what the servers have said.
+/// Saves the history and the server logs. `just faults --judge FILE` checks the history again.
 fn keep(history: &History, ensemble: &Ensemble) -> io::Result<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/ensemble");
     fs::create_dir_all(&folder)?;

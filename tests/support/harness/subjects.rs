@@ -1,6 +1,6 @@
-//! Plays the same test against each product.
+//! Runs the same test against each product.
 //!
-//! `QUORATE_CLIENT_SUBJECT=quorate` or `apache` leaves one out.
+//! Set `QUORATE_CLIENT_SUBJECT=quorate` or `apache` to test only that product.
 
 use std::cell::RefCell;
 use std::io;
@@ -19,7 +19,7 @@ use crate::this_test::{self, number, until};
 /// The server that clients talk to.
 const ID: u64 = 1;
 
-/// What a test may choose about its servers: lines of `zoo.cfg`.
+/// The `zoo.cfg` settings that a test chooses for its servers.
 #[derive(Clone, Debug, Default)]
 pub struct Settings(Vec<(String, String)>);
 
@@ -33,21 +33,21 @@ impl Settings {
 
 /// A server that is up and serving.
 ///
-/// With `QUORATE_INTEROP_SERVERS=3` it is one of an ensemble of so many; with
-/// `QUORATE_INTEROP_KILLS=5` the others are killed in turn, one every five seconds, and started
-/// again. Not Apache ZooKeeper's: its clients would see it.
+/// With `QUORATE_INTEROP_SERVERS=3`, the server is one of an ensemble of three. With
+/// `QUORATE_INTEROP_KILLS=5`, its peers are killed and restarted in turn, one every five seconds. Apache
+/// ZooKeeper's servers are never killed, because its clients would notice.
 #[derive(Debug)]
 pub struct Server {
     product: Product,
     address: SocketAddr,
     ensemble: Arc<Mutex<Ensemble>>,
-    /// Ends the thread below.
+    /// Dropping this stops the `keeper` thread.
     stop: Option<Sender<()>>,
     /// Starts the servers, and kills them in turn if `QUORATE_INTEROP_KILLS` is set.
     keeper: Option<JoinHandle<()>>,
 }
 
-/// How many servers of each product there are: one, or what `QUORATE_INTEROP_SERVERS` says.
+/// The number of servers per product: `QUORATE_INTEROP_SERVERS`, or 1 by default.
 pub fn servers() -> u64 {
     number("QUORATE_INTEROP_SERVERS").unwrap_or(1).max(1)
 }
@@ -78,7 +78,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Kills the server and starts it again on its data, its address and its settings.
+    /// Kills the server and restarts it with the same data, address and settings.
     pub fn restart(&mut self) -> io::Result<()> {
         let mut ensemble = lock(&self.ensemble);
         ensemble.kill(ID);
@@ -89,22 +89,22 @@ impl Server {
         self.product
     }
 
-    /// Where clients connect.
+    /// The server's client address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The answer to a four-letter word.
+    /// Sends a four-letter word and returns the response.
     pub fn four_letter_word(&self, word: &str) -> io::Result<String> {
         four_letter_word(self.address, word.as_bytes())
     }
 
-    /// All that the server has printed.
+    /// The server's output so far.
     pub fn log(&self) -> String {
         lock(&self.ensemble).log(ID)
     }
 
-    /// The lines with a word in the place of each server's address.
+    /// Replaces each server's IP address in `lines` with a placeholder such as `host1`.
     pub fn without_addresses(&self, lines: Vec<String>) -> Vec<String> {
         let addresses = lock(&self.ensemble).addresses();
         let hide = |line: String| {
@@ -127,14 +127,14 @@ impl Drop for Server {
 
 fn ensemble(product: Product, settings: &Settings) -> io::Result<Ensemble> {
     let mut ensemble = Ensemble::new(product, servers(), None)?;
-    // Twice the tick, whatever that is.
+    // Use the default of twice the tick.
     ensemble.unset("minSessionTimeout");
     ensemble.set("extendedTypesEnabled", "true");
     ensemble.set("znode.container.checkIntervalMs", CONTAINER_CHECK_MS);
     for (key, value) in &settings.0 {
         ensemble.set(key, value);
     }
-    // In the form that knows nothing of clients: without the others' lines a server is alone.
+    // Use the legacy line format, without client ports. A server without `server.N` lines is standalone.
     let addresses = ensemble.addresses();
     let others = addresses.iter().filter(|_| addresses.len() > 1);
     let members = others.map(|(id, address)| format!("server.{id}={}:2888:3888", address.ip()));
@@ -146,7 +146,7 @@ fn ensemble(product: Product, settings: &Settings) -> io::Result<Ensemble> {
     Ok(ensemble)
 }
 
-/// The others first, so that in an ensemble the server under test follows.
+/// Starts all servers, peers first, so that in an ensemble the server under test is a follower.
 fn start_all(ensemble: &mut Ensemble) -> io::Result<()> {
     for id in ensemble.others(ID) {
         if ensemble.product() == Product::Quorate {
@@ -173,7 +173,7 @@ fn start_the_rest(ensemble: &mut Ensemble) -> io::Result<()> {
     Ok(())
 }
 
-/// Until it is told to stop, kills the other servers in turn if it is to.
+/// Kills and restarts the peers in turn, if that is configured, until `stopped` disconnects.
 fn keep(ensemble: &Mutex<Ensemble>, stopped: &Receiver<()>) {
     let is_ours = lock(ensemble).product() == Product::Quorate;
     let Some(seconds) = number("QUORATE_INTEROP_KILLS").filter(|_| is_ours && servers() > 1) else {
@@ -193,7 +193,7 @@ fn keep(ensemble: &Mutex<Ensemble>, stopped: &Receiver<()>) {
     }
 }
 
-/// Plays a test against Quorate and against Apache ZooKeeper, each with a server of its own.
+/// Runs a test against Quorate and against Apache ZooKeeper, each with a dedicated server.
 pub fn each_product(settings: &Settings, play: impl Fn(Server)) {
     each(|product| {
         let server = Server::start(product, settings);
@@ -201,12 +201,13 @@ pub fn each_product(settings: &Settings, play: impl Fn(Server)) {
     });
 }
 
-/// As [`each_product`], with servers that the tests of this process share: each keeps to a part of the
-/// tree. To start a JVM takes longer than most tests.
+/// Like [`each_product`], but the tests of this process share the servers, because starting a JVM takes
+/// longer than most tests. Each test must stay within its own subtree.
 pub fn each_product_shared(play: impl Fn(Arc<Server>)) {
     static QUORATE: Mutex<Weak<Server>> = Mutex::new(Weak::new());
     static APACHE: Mutex<Weak<Server>> = Mutex::new(Weak::new());
-    // Until the end, or each would start again for the next test while this one is about the other product.
+    // Hold both servers until the end. Otherwise one would stop while this test uses the other, and the
+    // next test would have to restart it.
     let held = RefCell::new(Vec::new());
     each(|product| {
         let shared = match product {
@@ -215,7 +216,7 @@ pub fn each_product_shared(play: impl Fn(Arc<Server>)) {
         };
         let server = {
             let mut shared = lock(shared);
-            // The last test to use it ends it.
+            // The server stops when the last test drops it.
             shared.upgrade().unwrap_or_else(|| {
                 let server = Server::start(product, &Settings::default());
                 let server = Arc::new(server.unwrap_or_else(|error| panic!("{error}")));
@@ -228,7 +229,7 @@ pub fn each_product_shared(play: impl Fn(Arc<Server>)) {
     });
 }
 
-/// Plays a test once for each product.
+/// Runs a test once for each product.
 pub fn each(play: impl Fn(Product)) {
     let wanted = std::env::var("QUORATE_CLIENT_SUBJECT").ok();
     for (name, product) in [

@@ -1,11 +1,13 @@
-//! A disk in memory, as reads show it and as a power cut may leave it.
+//! An in-memory disk that models both what reads see and what a power cut may leave.
 //!
-//! Durable is what was synced: contents sector by sector, names folder by folder. Of the rest any
-//! part may have got there: each sector as it was, as it is, or as it was in between; each name or
-//! not. A write that was under way may also have ended at any byte, all before it being there: on
-//! such a disk, too, a server starts. Where single sectors are written in part, in any order
-//! ([`Cut::is_torn`]), more is asked for than disks do and than the log's format promises to tell from
-//! damage; a server may refuse then, but never lose anything.
+//! Synced data is durable: contents by sector, and names by directory. Any part of the unsynced data may
+//! survive. Each sector may have its old, its current or an intermediate version, and each name change may
+//! or may not persist. An in-flight write may also end at any byte, with all earlier bytes present. A
+//! server must start on all such disks.
+//!
+//! Partial sector writes in arbitrary order ([`Cut::is_torn`]) go beyond what real disks do, and beyond
+//! what the log format promises to distinguish from corruption. A server may then refuse to start, but must
+//! never lose data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,51 +18,51 @@ use rand::rngs::SmallRng;
 
 use crate::recording::Op;
 
-/// All files by path. Contents are shared until somebody writes.
+/// All files by path. Contents are copy-on-write.
 pub type Image = BTreeMap<PathBuf, Arc<Vec<u8>>>;
 
-/// Disks write so much whole or not at all.
+/// The unit that disks write atomically, in bytes.
 pub const SECTOR: usize = 512;
 
-/// Older contents of one sector that may still be what is on the disk, at most.
+/// The most intermediate versions of one sector that are tracked.
 const VERSIONS_MAX: usize = 4;
 
 #[derive(Clone, Default)]
 struct Inode {
-    /// As reads show it: what a page cache holds.
+    /// The contents that reads see, as in the page cache.
     current: Arc<Vec<u8>>,
     durable: Arc<Vec<u8>>,
-    /// Sectors in which the two differ, with what they held in between.
+    /// The sectors in which `current` and `durable` differ, with their intermediate versions.
     dirty: BTreeMap<usize, Vec<Vec<u8>>>,
-    /// Sectors that the cache shows and no later sync will write: their sync has failed.
+    /// Sectors whose sync failed. The cache still shows them, but no later sync writes them.
     lost: BTreeSet<usize>,
-    /// The last write, while it is not synced: from where to where.
+    /// The byte range of the last write, until it is synced.
     last_write: Option<(usize, usize)>,
 }
 
-/// A disk as it is and as it would be found after a power cut now.
+/// A disk's current contents, and the contents that would survive a power cut.
 #[derive(Clone, Default)]
 pub struct CrashDisk {
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
-    /// One without a name may still be read and written to.
+    /// Includes unlinked inodes, which can still be read and written.
     inodes: BTreeMap<u64, Inode>,
     /// The file that was last written to.
     last_written: Option<u64>,
 }
 
-/// What a power cut has left.
+/// The disk contents after a power cut.
 #[derive(Default)]
 pub struct Cut {
     pub image: Image,
-    /// How it came to that. Equal ones leave equal disks.
+    /// The random choices that produced the image. Equal choices produce equal images.
     pub choices: Vec<u16>,
-    /// Whether a sector was written in part.
+    /// Whether a sector was partially written.
     pub is_torn: bool,
 }
 
 impl CrashDisk {
-    /// A disk on which all of this is durable.
+    /// Creates a disk on which all of `image` is durable.
     pub fn of(image: &Image) -> Self {
         let names: BTreeMap<PathBuf, u64> = image.keys().cloned().zip(0..).collect();
         let inodes = image.values().map(|contents| Inode {
@@ -93,12 +95,12 @@ impl CrashDisk {
         inode.map_or_else(Arc::default, |inode| Arc::clone(&inode.current))
     }
 
-    /// A number that no inode has had.
+    /// Returns an inode number that has never been used.
     pub fn next_inode(&self) -> u64 {
         self.inodes.last_key_value().map_or(0, |(last, _)| last + 1)
     }
 
-    /// Does what a recording says was done.
+    /// Applies a recorded operation.
     pub fn apply(&mut self, op: &Op) {
         match op {
             Op::Create { path, inode } => {
@@ -119,8 +121,8 @@ impl CrashDisk {
             Op::Remove { path } => {
                 self.names.remove(path);
             }
-            // After a failure a later sync still makes the names durable: they are in the file system's
-            // journal.
+            // After a failed sync, a later one still makes the names durable, because they are in the file
+            // system's journal.
             Op::SyncFolder {
                 folder,
                 fails: false,
@@ -139,7 +141,7 @@ impl CrashDisk {
         self.inodes.entry(inode).or_default()
     }
 
-    /// The files that there are or may be after a power cut, by number.
+    /// The files that exist now or may exist after a power cut, by inode number.
     fn named(&self, is_meant: impl Fn(&PathBuf) -> bool) -> BTreeMap<u64, &Inode> {
         let names = self.names.iter().chain(&self.durable_names);
         let meant = names.filter(|(path, _)| is_meant(path));
@@ -148,8 +150,7 @@ impl CrashDisk {
             .collect()
     }
 
-    /// How many ways there are for what matters: unsynced sectors of files that a start looks at, and
-    /// unsynced names.
+    /// Counts the unsynced items that affect recovery: names, and sectors of the files that startup reads.
     pub fn loose_ends(&self) -> usize {
         let is_looked_at = |path: &PathBuf| path.extension().is_none_or(|it| it != "tmp");
         let looked_at = self.named(is_looked_at).into_values();
@@ -163,8 +164,8 @@ impl CrashDisk {
             .collect()
     }
 
-    /// Cuts the power, and decides by the generator what is left. `number` says how: 0 leaves nothing
-    /// that was not synced, 1 everything, others whatever comes.
+    /// Simulates a power cut. If `number` is 0, no unsynced data survives; if 1, all of it does; otherwise
+    /// `random` decides.
     pub fn cut(&self, number: usize, random: &mut SmallRng) -> Cut {
         let style = match number {
             0 => Style::Nothing,
@@ -218,11 +219,11 @@ impl CrashDisk {
 enum Style {
     Nothing,
     Everything,
-    /// Each sector with this chance, in per cent.
+    /// Each sector survives with this probability, in per cent.
     Any(u32),
-    /// All but the end of the last write.
+    /// Everything survives except the end of the last write.
     EndsAt,
-    /// Each sector or not, and one in part.
+    /// Each sector may survive, and one is partially written.
     Torn,
 }
 
@@ -239,8 +240,8 @@ impl Inode {
         put_bytes(Arc::make_mut(&mut self.current), bytes, start);
     }
 
-    /// After a failure the cache shows what no later sync will write (Rebello et al., "Can Applications
-    /// Recover from fsync Failures?", ATC 2020).
+    /// After a failed sync, the cache shows data that no later sync will write (Rebello et al., "Can
+    /// Applications Recover from fsync Failures?", ATC 2020).
     fn sync(&mut self, fails: bool) {
         self.last_write = None;
         let dirty = std::mem::take(&mut self.dirty);
@@ -262,7 +263,7 @@ impl Inode {
         }
     }
 
-    /// A sector is about to change: what it holds may stay on the disk.
+    /// Records a sector's contents before a change, because that version may survive on disk.
     fn touch(&mut self, sector: usize) {
         self.lost.remove(&sector);
         match self.dirty.get_mut(&sector) {
@@ -335,7 +336,7 @@ impl Inode {
         Arc::new(left)
     }
 
-    /// All of it, but of the last write, `from..to`, only what is before `end`.
+    /// The contents if everything survives, except that the last write, `from..to`, stops at `end`.
     fn ends_at(&self, from: usize, to: usize, end: usize) -> Vec<u8> {
         let mut left = self.durable.to_vec();
         let sectors = self.dirty.keys().map(|sector| sector * SECTOR);
@@ -345,13 +346,13 @@ impl Inode {
         if left.len() < end {
             left.resize(end, 0);
         }
-        // What shares a sector with the beginning was there before it.
+        // Bytes that precede the write in its first sector were written earlier, so they survive too.
         put(&mut left, &self.current, from - from % SECTOR, end);
         left
     }
 }
 
-/// Positions fit: the files are in memory.
+/// Converts a file offset to an index. It always fits, because the files are in memory.
 pub(crate) fn place(offset: u64) -> usize {
     usize::try_from(offset).expect("a file in memory is shorter than the address space")
 }
@@ -360,7 +361,8 @@ fn index(number: usize) -> u16 {
     u16::try_from(number).unwrap_or(u16::MAX)
 }
 
-/// Copies `from..to` as far as `source` goes. Where it ends before, so does the file.
+/// Copies `from..to`, limited to the length of `source`. If `source` ends at or before `from`, truncates
+/// `target` to match.
 fn put(target: &mut Vec<u8>, source: &[u8], from: usize, to: usize) {
     if from >= source.len() {
         target.truncate(source.len());

@@ -1,9 +1,9 @@
-//! The workload of a server's storage over a long life, drawn from a seed.
+//! A long storage workload for one server, drawn from a seed. One run of it is called a life.
 //!
-//! The engine's rules are kept: a vote is waited for, a new term is voted for before its entries
-//! come, entries are dropped only behind what is committed, and what is purged is in a snapshot that
-//! counts. The requests are real ones, and the state they lead to is kept beside, for the oracle. Time
-//! is virtual and everything runs on one thread: one seed is one life, to the last write.
+//! The workload follows the consensus engine's rules: it waits for each vote, votes in a term before
+//! appending that term's entries, truncates only uncommitted entries, and purges only entries that a valid
+//! snapshot covers. The requests are real, and the resulting state is tracked for the oracle. Time is
+//! virtual and everything runs on one thread, so the seed determines every write.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,33 +30,33 @@ use crate::oracle::{Committed, Moment, Oracle, Window, link};
 use crate::recording::{Fault, Note, Op, RecordingDisk, Risk};
 use crate::start::{IDENTITY, Started, folder, judge, start};
 
-/// Snapshots that stay, as many as a server keeps at least.
+/// The number of snapshots retained, which is a server's minimum.
 const SNAPSHOTS_KEPT: usize = 3;
 /// Kinds of entries in the log.
 const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 /// Few paths, so that the state stays small and snapshots quick.
 const PATHS: u32 = 40;
-/// How long the log must have nothing to do before it seals itself, and a bit.
+/// Slightly longer than the idle time after which the log seals itself.
 const IDLE: Duration = Duration::from_millis(150);
 
-/// A life that was lived.
+/// The result of one run.
 pub struct Life {
-    /// Everything that was done to the disk, with what was known when.
+    /// Every disk operation, interleaved with notes on what was known at the time.
     pub ops: Vec<Op>,
     pub oracle: Oracle,
     pub tally: Tally,
-    /// How often there was what can go wrong.
+    /// How often each risky situation occurred.
     pub risks: BTreeMap<Risk, u64>,
-    /// All files in the end, as reads see them.
+    /// The final contents of all files, as reads see them.
     pub image: Image,
-    /// The states that may be found in the end.
+    /// The states that a restart may find at the end.
     pub window: Window,
-    /// Whether the storage failed before the end, as with a failing disk it must.
+    /// The error that ended the run early, as expected with a failing disk.
     pub failure: Option<StorageError>,
 }
 
-/// All that is done in a life: one without some of it proves nothing about that.
+/// The operations of a run. A run that lacks one of them proves nothing about it.
 pub const DEEDS: [&str; 10] = [
     "appends",
     "votes",
@@ -70,16 +70,16 @@ pub const DEEDS: [&str; 10] = [
     "idle times",
 ];
 
-/// How often each thing was done.
+/// How often each operation was performed.
 pub type Tally = BTreeMap<&'static str, u64>;
 
-/// Something that a life must not meet.
+/// A description of a failed check.
 pub type Violation = String;
 
 /// One entry of the current branch of the log.
 struct Held {
     entry: LogEntry,
-    /// Of all entries up to this one.
+    /// The chained hash of all entries up to this one.
     chain: u64,
 }
 
@@ -88,20 +88,20 @@ struct Worker {
     random: SmallRng,
     oracle: Oracle,
     tally: Tally,
-    /// `None` while it is down.
+    /// `None` while the storage is stopped.
     storage: Option<Started>,
     /// What a stopped log has reported to its fatal hook. A failure in the background just before a kill reaches no caller.
     fatal: Option<StorageError>,
-    /// The log as it was asked to be, from index 0 on. What was purged is there as well.
+    /// The log's expected contents from index 0, including purged entries.
     branch: Vec<Held>,
     /// The state after the last committed entry.
     state: State,
     term: u64,
-    /// Requests to the log whose completion is yet to be waited for.
+    /// Log requests whose completion has not been awaited yet.
     pending: Vec<oneshot::Receiver<Result<(), StorageError>>>,
 }
 
-/// Why a life ends early.
+/// Why a run ends early.
 enum End {
     Failed(StorageError),
     Wrong(Violation),
@@ -122,11 +122,11 @@ impl fmt::Display for End {
     }
 }
 
-/// Lives a life of so many operations. Must run on a simulated host.
+/// Runs a workload of `operations` steps. Must run on a simulated host.
 ///
 /// # Errors
 ///
-/// [`Violation`]: what was found after a restart, or a failure that nobody has injected.
+/// [`Violation`]: invalid contents after a restart, or a failure that was not injected.
 pub async fn live(seed: u64, operations: u64, fault: Option<Fault>) -> Result<Life, Violation> {
     let disk = RecordingDisk::new(&Image::new(), Window::default(), true);
     disk.set_fault(fault);
@@ -161,12 +161,12 @@ pub async fn live(seed: u64, operations: u64, fault: Option<Fault>) -> Result<Li
     })
 }
 
-/// A server that has started and found this moment is sent a vote and entries of so many zeros; then it stops
-/// in order. Returns all that was asked for, and the files as they were before the stop.
+/// Continues on storage that has recovered to moment `found`: saves a vote, appends zero-filled entries of
+/// the given `lengths` and stops gracefully. Returns the updated oracle and the files from before the stop.
 ///
 /// # Errors
 ///
-/// [`Violation`]: it fails.
+/// [`Violation`]: an operation fails.
 pub async fn go_on(
     disk: &RecordingDisk,
     oracle: &Oracle,
@@ -215,7 +215,7 @@ impl Worker {
     }
 
     async fn step(&mut self) -> Result<(), End> {
-        // Now and then the log's workers get on with what they have to do.
+        // Let the log's workers make progress at random points.
         for _ in 0..self.random.random_range(0..4) {
             tokio::task::yield_now().await;
         }
@@ -237,7 +237,7 @@ impl Worker {
         *self.tally.entry(deed).or_default() += 1;
     }
 
-    // What is asked of the log, and what it is after that.
+    // Requests to the log, and its expected state after each.
 
     fn log(&self) -> &Arc<Log> {
         &self.storage.as_ref().expect("it was started").log
@@ -251,7 +251,7 @@ impl Worker {
         *self.oracle.moments.last().expect("there is a first moment")
     }
 
-    /// The log is about to be asked for a change.
+    /// Records a change that is about to be requested from the log.
     fn ask(&mut self, change: impl FnOnce(&mut Moment)) {
         let mut moment = self.now();
         change(&mut moment);
@@ -259,7 +259,7 @@ impl Worker {
         self.disk.note(Note::Asked(self.oracle.moments.len() - 1));
     }
 
-    /// It is to end where the branch does.
+    /// Records that the log should end where the branch does.
     fn ask_for_branch(&mut self) {
         let last = self.branch.last().map(|held| held.entry.id);
         let chain = self.branch.last().map_or(0, |held| held.chain);
@@ -270,7 +270,7 @@ impl Worker {
         self.oracle.committed.last().map(|last| last.entry.id)
     }
 
-    /// A completion that notes on the recording, at once, that all up to now is durable.
+    /// Returns a completion that, as soon as it succeeds, records that all requests so far are durable.
     fn completion(&mut self) -> Box<dyn Completion> {
         let number = self.oracle.moments.len() - 1;
         let disk = self.disk.clone();
@@ -280,7 +280,7 @@ impl Worker {
             if outcome.is_ok() {
                 disk.note(Note::Durable(number));
             }
-            // Whoever waited may have gone.
+            // The receiver may have been dropped.
             let _ = done.send(outcome);
         })
     }
@@ -295,7 +295,7 @@ impl Worker {
         Ok(self.log().append(entries, done)?)
     }
 
-    /// Leaves so many entries, and those that are purged.
+    /// Truncates the log to `length` entries, but not below the purged prefix.
     fn truncate(&mut self, length: usize) -> Result<(), End> {
         let length = length.max(length_to(self.now().purged));
         if self.branch.len() <= length {
@@ -307,12 +307,12 @@ impl Worker {
         Ok(self.log().truncate_after(self.now().last)?)
     }
 
-    /// So many entries are committed.
+    /// Purges the first `length` entries, which must be committed.
     fn purge(&mut self, length: usize) -> Result<(), End> {
         if length_to(self.now().purged) >= length {
             return Ok(());
         }
-        // What was purged counts as what the ensemble has committed.
+        // The purged prefix is taken to be what the ensemble has committed.
         self.hold_committed(length);
         let held = &self.branch[length - 1];
         let (id, chain) = (held.entry.id, held.chain);
@@ -326,7 +326,7 @@ impl Worker {
         Ok(self.log().purge(id)?)
     }
 
-    /// Has the branch go on with what is committed, up to this length.
+    /// Extends the branch with committed entries up to `length`.
     fn hold_committed(&mut self, length: usize) {
         while self.branch.len() < length {
             let entry = self.oracle.committed[self.branch.len()].entry.clone();
@@ -341,14 +341,14 @@ impl Worker {
         self.branch.push(Held { entry, chain });
     }
 
-    /// The ensemble has committed the next entry.
+    /// Records that the ensemble has committed `entry`.
     fn commit_entry(&mut self, entry: LogEntry) {
         replay::apply(&mut self.state, ZxidBase::new(0), &entry).expect("it was encoded here");
         let digest = self.state.digest();
         self.oracle.committed.push(Committed { entry, digest });
     }
 
-    /// It has committed so much of the branch.
+    /// Commits the first `length` entries of the branch.
     fn commit_branch(&mut self, length: usize) {
         for at in self.oracle.committed.len()..length {
             self.commit_entry(self.branch[at].entry.clone());
@@ -365,7 +365,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Sometimes at once, sometimes later.
+    /// Randomly waits for pending requests now, or leaves them for later.
     async fn wait_perhaps(&mut self) -> Result<(), End> {
         if self.random.random_range(0..10) < 6 || self.pending.len() > 8 {
             self.wait_for_all().await?;
@@ -373,7 +373,7 @@ impl Worker {
         Ok(())
     }
 
-    // What the engine does.
+    // Operations of the consensus engine.
 
     async fn append(&mut self) -> Result<(), End> {
         if self.term == 0 {
@@ -385,7 +385,7 @@ impl Worker {
         self.wait_perhaps().await
     }
 
-    /// More than one batch takes, in one go.
+    /// Appends several times without waiting, more than one batch holds.
     async fn burst(&mut self) -> Result<(), End> {
         if self.term == 0 {
             return self.vote().await;
@@ -403,7 +403,7 @@ impl Worker {
 
     async fn vote(&mut self) -> Result<(), End> {
         let vote = if self.random.random_range(0..3) == 0 && self.term > 0 {
-            // The same one again, won.
+            // Save the same vote again as won.
             SavedVote {
                 committed: true,
                 ..self.now().vote.expect("a term was voted in")
@@ -419,7 +419,7 @@ impl Worker {
         self.save_vote(vote).await
     }
 
-    /// Another leader is elected.
+    /// Saves a vote for `server` as the leader of a new term.
     async fn follow(&mut self, server: u64) -> Result<(), End> {
         self.term += 1;
         let vote = SavedVote {
@@ -452,7 +452,7 @@ impl Worker {
         Ok(self.log().save_committed(Some(id))?)
     }
 
-    /// Another leader, which has not all that this log has.
+    /// Follows a new leader that lacks some of this log's entries and overwrites them.
     async fn overrule(&mut self) -> Result<(), End> {
         let (committed, length) = (self.oracle.committed.len(), self.branch.len());
         if committed >= length {
@@ -506,17 +506,17 @@ impl Worker {
         contents
     }
 
-    /// A leader sends a snapshot that goes further than what is committed here.
+    /// Installs a leader's snapshot that extends beyond the local commit index.
     async fn install_snapshot(&mut self) -> Result<(), End> {
         self.wait_for_all().await?;
         let (committed, length) = (self.oracle.committed.len(), self.branch.len());
         if committed < length && self.random.random_range(0..3) == 0 {
-            // It has what this log has, up to somewhere.
+            // The snapshot covers a prefix of this log.
             let last = self.random.random_range(committed..length);
             self.commit_branch(last + 1);
         } else {
             self.follow(3).await?;
-            // As the leader has it, behind what is committed.
+            // The leader's log diverges after the committed prefix.
             let ours = self.branch.split_off(committed.min(length));
             let count = self.random.random_range(1..20);
             for entry in self.make_entries(count) {
@@ -542,13 +542,13 @@ impl Worker {
         // The engine loads the state in between.
         tokio::task::yield_now().await;
         if self.branch.len() < length {
-            // What is left of another branch goes with the purge.
+            // The purge also removes the rest of the divergent branch.
             self.branch.truncate(committed);
         }
         self.purge(length)
     }
 
-    /// A snapshot file as another server has it.
+    /// Builds a snapshot file as another server would send it.
     fn sent_snapshot(&self) -> Result<Vec<u8>, End> {
         let disk = RecordingDisk::new(&Image::new(), Window::default(), false);
         let there: Arc<dyn Disk> = Arc::new(disk);
@@ -576,7 +576,7 @@ impl Worker {
         self.start()
     }
 
-    /// The process ends where it is; what it has written stays, synced or not.
+    /// Simulates a process kill and restart. All written data survives, synced or not.
     async fn kill(&mut self) -> Result<(), End> {
         self.count("kills");
         self.stop().await;
@@ -592,7 +592,7 @@ impl Worker {
 
     async fn stop(&mut self) {
         let fatal = self.storage.take().map(|started| started.fatal);
-        // The log's workers notice, and end.
+        // Let the log's workers notice the drop and exit.
         tokio::time::sleep(Duration::from_millis(1)).await;
         if let Some(error) = fatal.as_ref().and_then(|fatal| fatal.get()) {
             self.fatal = Some(error.clone());
@@ -600,13 +600,13 @@ impl Worker {
         self.pending.clear();
     }
 
-    /// Starts, checks what is found, and goes on as the engine would.
+    /// Starts the storage, checks what it recovered, and resumes as the engine would.
     fn start(&mut self) -> Result<(), End> {
         let mut started = start(Arc::new(self.disk.clone()))?;
         let window = self.disk.window();
         let found = judge(&self.oracle, &window, &mut started).map_err(End::Wrong)?;
         self.take_over(started, found)?;
-        // Committed entries that this log lacks come again from the leader, in place of what else is there.
+        // The leader resends the committed entries that this log lacks, replacing any conflicting ones.
         let agreed = self.agreed();
         let missing = self.oracle.committed[agreed..].iter();
         let missing: Vec<LogEntry> = missing.map(|it| it.entry.clone()).collect();
@@ -617,7 +617,7 @@ impl Worker {
         self.append_entries(missing)
     }
 
-    /// The log is as it was at a moment that a start has found.
+    /// Resets the expected log to moment `found`, which startup has recovered.
     fn take_over(&mut self, started: Started, found: usize) -> Result<(), End> {
         let moment = self.oracle.moments[found];
         self.oracle.moments.push(moment);
@@ -629,7 +629,7 @@ impl Worker {
             .chain(moment.vote.map(|vote| vote.term));
         self.term = terms.fold(self.term, u64::max);
         self.branch.clear();
-        // Up to what is purged it is what was committed.
+        // The purged prefix consists of committed entries.
         self.hold_committed(length_to(moment.purged));
         for entry in &started.entries {
             self.hold(entry.clone());
@@ -637,7 +637,7 @@ impl Worker {
         let (overruled, applied) = (started.overruled, started.applied);
         self.storage = Some(started);
         if let Some(keep) = overruled {
-            // `start` has asked for it.
+            // `start` has already requested this truncation.
             self.branch.truncate(length_to(keep));
             self.ask_for_branch();
         }
@@ -649,18 +649,18 @@ impl Worker {
         Ok(())
     }
 
-    /// How many entries are as the ensemble has committed them.
+    /// The length of the branch's prefix that matches the committed entries.
     fn agreed(&self) -> usize {
         let both = self.branch.iter().zip(&self.oracle.committed);
         both.take_while(|(held, committed)| held.entry.id == committed.entry.id)
             .count()
     }
 
-    // What clients ask for.
+    // Client requests.
 
     fn make_entries(&mut self, count: u64) -> Vec<LogEntry> {
         let first = self.branch.len() as u64;
-        // Of the one session there is, which the first of them has opened.
+        // All commands belong to one session, which the first command opens.
         let commands = self.branch.iter().map(|held| &held.entry);
         let mut commands = commands.filter(|entry| entry.kind == NORMAL);
         let mut session = commands.next().map(|first| first.id.index);
@@ -711,7 +711,7 @@ impl Worker {
     }
 
     fn make_write(&mut self, opened: u64) -> Action {
-        // As the state makes ids: the server, and the zxid that opened the session.
+        // The state machine builds session IDs from the server ID and the zxid that opened the session.
         let zxid = i64::try_from(opened).unwrap_or(0);
         let session = SessionId::new((1 << 56) | zxid).expect("it is not zero");
         let path = format!("/n{}", self.random.random_range(0..PATHS));
@@ -738,7 +738,7 @@ impl Worker {
         }
     }
 
-    /// Short most of the time; and what could be taken for free space or for a batch.
+    /// Generates mostly short data, some of which resembles free space or a batch header.
     fn make_data(&mut self) -> Bytes {
         let length = match self.random.random_range(0..100) {
             0..70 => self.random.random_range(0..60),
@@ -755,7 +755,7 @@ impl Worker {
     }
 }
 
-/// How many entries there are up to one.
+/// The number of entries up to and including `last`.
 fn length_to(last: Option<EntryId>) -> usize {
     last.map_or(0, |last| place(last.index) + 1)
 }

@@ -1,11 +1,10 @@
-//! What the clients of an ensemble did and were told, what was done to the ensemble meanwhile, and
-//! what the servers had in the end.
+//! The record of a test run: client requests and responses, injected faults, and the servers' final state.
 //!
-//! A history is plain data: whoever records it decides nothing, and whoever judges it needs no
-//! server. So a good history can be spoilt to see whether that is noticed, and one that was bad can
-//! be kept as a file ([`History::read_from`]: JSON, one record a line). A recorder pushes records in
-//! any order; the numbers in them (connection, sequence, arrival) say what came before what.
-//! It must not guess: what it does not know has a value that says so.
+//! A history is plain data: the recorder makes no judgements, and the checker needs no server. A valid
+//! history can therefore be corrupted to test the checker, and a failing one can be saved to a file
+//! ([`History::read_from`]: JSON, one record per line). A recorder may push records in any order, because
+//! their connection, sequence and arrival numbers define the order. It must not guess: anything unknown is
+//! recorded with a value that means unknown.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +20,13 @@ mod lines;
 pub use data::Data;
 pub use lines::ReadError;
 
-/// Nanoseconds on the one clock of the run: virtual in a simulation, monotonic otherwise.
+/// Nanoseconds on the run's single clock: virtual in a simulation, monotonic otherwise.
 pub type Moment = u64;
 
-/// A full path, or a child's name. Shared, because a history names the same few very often.
+/// A full path or a child's name. Shared, because a history repeats a few paths very often.
 pub type Path = Arc<str>;
 
-/// Everything there is to judge.
+/// Everything that the checker examines for one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     pub header: Header,
@@ -41,45 +40,46 @@ pub struct History {
     pub guarded: Vec<GuardedWrite>,
     pub digests: Vec<DigestAt>,
     pub trees: Vec<FinalTree>,
-    /// The oracle, if the servers' logs could be read: what was committed, in order, without gaps.
+    /// The committed entries, in order and without gaps, if the servers' logs could be read. Used as the
+    /// oracle.
     pub log: Option<Log>,
 }
 
-/// Which run this is, and what its servers promise.
+/// Identifies a run and the guarantees that its servers make.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Header {
-    /// Of a simulation.
+    /// The seed of a simulation.
     pub seed: Option<u64>,
-    /// Of the run, for people.
+    /// A human-readable name for the run.
     pub name: String,
     pub servers: Vec<u64>,
     pub promises: Promises,
     /// How long the run took on its clock, in nanoseconds.
     pub duration: u64,
-    /// The longest that the ensemble may be without a leader after the last fault ended, in
-    /// nanoseconds; 0: unknown, so nothing that depends on it is judged.
+    /// The longest time without a leader that is allowed after the last fault ends, in nanoseconds. 0 means
+    /// unknown, and disables the checks that depend on it.
     pub election: u64,
-    /// The leader's tick, by which it counts sessions out, in nanoseconds; 0: unknown.
+    /// The tick at which the leader expires sessions, in nanoseconds. 0 means unknown.
     pub tick: u64,
 }
 
-/// Promises that not every product makes.
+/// Guarantees that not every product makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promises {
     /// Sync is confirmed by a majority.
     pub sync_is_a_barrier: bool,
-    /// An acknowledged ping, sync or write counts for the session's whole timeout.
+    /// An acknowledged ping, sync or write extends the session by its full timeout.
     pub acknowledged_touches_count: bool,
     /// Connections to surviving servers outlive a leader.
     pub survivors_keep_their_clients: bool,
-    /// Every reply's zxid is that of the state it shows; every refused write has one of its own.
+    /// Every reply carries the zxid of the state that it shows, and every rejected write has its own zxid.
     pub replies_name_their_state: bool,
 }
 
 impl Promises {
     pub const ALL: Self = Self::all(true);
-    /// Those of Apache ZooKeeper.
+    /// The guarantees of Apache ZooKeeper.
     pub const ZOOKEEPER: Self = Self::all(false);
 
     const fn all(are_made: bool) -> Self {
@@ -98,7 +98,7 @@ impl Default for Promises {
     }
 }
 
-/// One request of a client, and what came of it.
+/// A client request and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     pub client: u32,
@@ -106,13 +106,13 @@ pub struct Operation {
     pub connection: u32,
     pub server: u64,
     pub session: i64,
-    /// The order in which requests were sent on the connection; pings, syncs and the rest count too.
+    /// The order in which requests were sent on the connection, including pings and syncs.
     pub sequence: u32,
     pub invoked: Moment,
-    /// When the answer came; `None` with [`Outcome::Unknown`] and [`Outcome::NotSent`].
+    /// When the response arrived; `None` with [`Outcome::Unknown`] and [`Outcome::NotSent`].
     pub returned: Option<Moment>,
-    /// The order in which replies and events arrived on the connection, from 1; 0: unknown, or none
-    /// came.
+    /// The order in which replies and events arrived on the connection, from 1. 0 if unknown or no reply
+    /// arrived.
     pub arrival: u32,
     pub request: Request,
     pub outcome: Outcome,
@@ -122,13 +122,13 @@ pub struct Operation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// `zxid` is the one in the reply's header, in every variant that has one.
+    /// The request succeeded. In every variant, `zxid` is taken from the reply's header.
     Done { zxid: i64, reply: Reply },
-    /// An error code in the header: it was not done.
+    /// The reply's header has an error code, so the request was not applied.
     Refused { zxid: i64, code: i32 },
-    /// No answer came: it was done or not, or will be.
+    /// No response arrived. The request may have been applied, or may still be.
     Unknown,
-    /// It never left the client: it was certainly not done.
+    /// The request never left the client, so it was not applied.
     NotSent,
 }
 
@@ -141,40 +141,40 @@ pub enum Request {
         #[serde(default)]
         data: Data,
         kind: CreateKind,
-        /// `None`: everybody may do everything.
+        /// `None` is the open ACL.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         acl: Option<Vec<AclEntry>>,
-        /// Whether the reply brings the stat (create2 and all later kinds of create).
+        /// Whether the reply includes the stat, as for create2 and all later create variants.
         #[serde(default)]
         with_stat: bool,
     },
     Delete {
         path: Path,
-        /// -1: any.
+        /// -1 matches any version.
         version: i32,
     },
     SetData {
         path: Path,
         data: Data,
-        /// -1: any.
+        /// -1 matches any version.
         version: i32,
     },
     SetAcl {
         path: Path,
         acl: Vec<AclEntry>,
-        /// Of the ACL; -1: any.
+        /// The ACL version; -1 matches any.
         version: i32,
     },
-    /// Only inside of a multi.
+    /// Valid only inside a multi.
     Check {
         path: Path,
         version: i32,
     },
-    /// A write or a condition that ZooKeeper does not have. It takes a log to judge it.
+    /// A write or condition that ZooKeeper lacks. Checking it requires the log.
     ExtendedWrite(ExtendedWrite),
-    /// The same of a read.
+    /// A read that ZooKeeper lacks. Checking it requires the log.
     ExtendedRead(ExtendedRead),
-    /// Of creates, deletes, sets and checks.
+    /// A transaction of creates, deletes, sets and checks.
     Multi(Vec<Request>),
     GetData {
         path: Path,
@@ -191,21 +191,21 @@ pub enum Request {
     GetAcl {
         path: Path,
     },
-    /// How many descendants there are.
+    /// Counts a znode's descendants.
     CountDescendants {
         path: Path,
     },
-    /// The session's own.
+    /// Lists the session's own ephemerals.
     GetEphemerals {
         prefix: Path,
     },
-    /// Of [`Request::GetData`] and [`Request::GetChildren`].
+    /// A batch of [`Request::GetData`] and [`Request::GetChildren`] requests.
     MultiRead(Vec<Request>),
     Sync {
         path: Path,
     },
     Ping,
-    /// A persistent watch.
+    /// Adds a persistent watch.
     AddWatch {
         path: Path,
         recursive: bool,
@@ -214,7 +214,7 @@ pub enum Request {
         path: Path,
         which: WatchList,
     },
-    /// Of a client that reconnects: its watches, and the last zxid it saw.
+    /// Restores a reconnecting client's watches. `since` is the last zxid that it saw.
     SetWatches {
         since: i64,
         #[serde(default)]
@@ -228,32 +228,32 @@ pub enum Request {
         #[serde(default)]
         recursive: Vec<Path>,
     },
-    /// The connection proves one more identity.
+    /// Adds an identity to the connection.
     Authenticate {
         identity: Id,
     },
     CloseSession,
-    /// Anything else: judged for its answer's place and zxid only. It must not change anything.
+    /// Any other request, which must not change state. Only its response's order and zxid are checked.
     Other {
         name: String,
     },
 }
 
-/// Which of a connection's watches on a path are meant.
+/// Selects among a connection's watches on a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatchList {
-    /// Of exists and getData.
+    /// Watches set by exists and getData.
     Data,
-    /// Of getChildren.
+    /// Watches set by getChildren.
     Children,
     Persistent,
     Recursive,
-    /// Every one.
+    /// All watches.
     Any,
 }
 
-/// The kind of a new znode, and whether the server numbers it.
+/// The kind of a new znode, including whether it is sequential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CreateKind {
@@ -266,7 +266,7 @@ pub enum CreateKind {
     TtlSequential { ms: i64 },
 }
 
-/// The contents of a successful answer.
+/// The body of a successful response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
@@ -281,7 +281,7 @@ pub enum Reply {
         data: Data,
         stat: Stat,
     },
-    /// In any order. The stat is missing from the replies of the older getChildren.
+    /// Child names in any order. Replies to the older getChildren have no stat.
     Children {
         names: Vec<Path>,
         stat: Option<Stat>,
@@ -295,7 +295,7 @@ pub enum Reply {
     Paginated(Box<Paginated>),
     Page(Box<Page>),
     Changes(Box<Changes>),
-    /// Of a multi, done or failed, and of a multi of reads.
+    /// The results of a multi, successful or not, or of a multi-read.
     Results(Vec<PartResult>),
 }
 
@@ -304,23 +304,23 @@ pub enum Reply {
 #[serde(rename_all = "snake_case")]
 pub enum PartResult {
     Done(Reply),
-    /// Its own error code, 0 for what was rolled back before the part that failed.
+    /// The part's error code, or 0 if it was rolled back because a later part failed.
     Failed(i32),
 }
 
-/// A notification, as it came.
+/// A watch notification, as received.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchEvent {
     pub client: u32,
     pub connection: u32,
     pub server: u64,
     pub session: i64,
-    /// In one count with the replies of the connection; 0: unknown.
+    /// The arrival order, counted together with the connection's replies. 0 means unknown.
     pub arrival: u32,
     pub at: Moment,
     pub kind: EventKind,
     pub path: Path,
-    /// In the header; `None` where the server sends none (-1).
+    /// The zxid in the header, or `None` if the server sends none (-1).
     pub zxid: Option<i64>,
 }
 
@@ -333,16 +333,16 @@ pub enum EventKind {
     ChildrenChanged,
 }
 
-/// One step in the life of a session, as its client saw it.
+/// A session lifecycle event, as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRecord {
     pub client: u32,
-    /// The number that the connection of this handshake has in [`Operation::connection`].
+    /// The handshake's connection, numbered as in [`Operation::connection`].
     pub connection: u32,
     pub server: u64,
-    /// 0 where there is none yet.
+    /// 0 if there is no session yet.
     pub session: i64,
-    /// When the client sent its handshake; for what is no handshake, when the last thing came in.
+    /// When the client sent its handshake. For other steps, when it last received anything.
     pub from: Moment,
     /// When it happened.
     pub at: Moment,
@@ -352,26 +352,26 @@ pub struct SessionRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionStep {
-    /// A new session was asked for and granted.
+    /// A new session was granted.
     Opened { timeout_ms: u32 },
-    /// An existing one was asked for and granted. `seen` is the last zxid that the client named.
+    /// An existing session was resumed. `seen` is the last zxid that the client reported.
     Resumed { timeout_ms: u32, seen: i64 },
-    /// An existing one was asked for, and the server said that it has ended, or that the password
-    /// is wrong: which one the client means to have asked for is `wrong_password`.
+    /// The server refused to resume a session because it has ended or the password is wrong.
+    /// `wrong_password` is true if the client sent a wrong password deliberately.
     Refused { wrong_password: bool },
-    /// The handshake was sent and not answered. A request to resume may still be done, later, and
-    /// then takes the session away from the connection it has by that time.
+    /// The handshake got no response. A resume request may still be applied later, and then takes the
+    /// session from the connection that has it at that time.
     Unanswered { resuming: bool },
-    /// A touch that a server acknowledged and that is no [`Operation`] here (a client library's own
-    /// ping): sent at `from`, answered at `at`.
+    /// An acknowledged touch that is not recorded as an [`Operation`], such as a client library's own ping.
+    /// It was sent at `from` and acknowledged at `at`.
     Touched,
-    /// The connection ended, and the client had not asked for it.
+    /// The connection closed unexpectedly.
     Lost,
-    /// The client itself ended the connection and keeps the session.
+    /// The client closed the connection but keeps the session.
     Dropped,
     /// The client leaves the session to expire.
     Abandoned,
-    /// A server sent what makes no sense, or nothing although nothing was in its way.
+    /// The server sent an invalid response, or none although no fault affected it.
     Broken { what: String },
 }
 
@@ -382,8 +382,7 @@ impl SessionStep {
     }
 }
 
-/// Something done to the ensemble, from the moment before it was made to the moment after all was
-/// known to be well again.
+/// An injected fault. Its interval starts just before the injection and ends once recovery is confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
     /// Its class: `kill`, `pause`, `partition`, `power_cut`, ...
@@ -394,11 +393,11 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// The class of a disk without room: its server refuses writes before they get to the log.
+    /// The class of a full disk, whose server rejects writes before they reach the log.
     pub const DISK_FULL: &str = "disk_full";
 }
 
-/// A lock or leadership, as one holder had it.
+/// One holder's tenure of a lock or leadership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub lock: String,
@@ -406,13 +405,13 @@ pub struct Grant {
     pub session: i64,
     /// The fencing token: the mzxid of the write that granted it.
     pub token: i64,
-    /// When the holder was told that it holds.
+    /// When the holder was notified of the grant.
     pub from: Moment,
-    /// When its work ended, or it was told to stop, if that was seen.
+    /// When the holder finished or was notified to stop, if that was observed.
     pub to: Option<Moment>,
 }
 
-/// A write that was guarded by a token. `done` at `zxid`, or refused.
+/// A write guarded by a fencing token. It was applied at `zxid` if `done`, and otherwise rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardedWrite {
     pub lock: String,
@@ -430,21 +429,21 @@ pub struct DigestAt {
 }
 
 impl History {
-    /// The last look at any of the servers' trees.
+    /// The final tree with the highest zxid.
     #[must_use]
     pub fn last_tree(&self) -> Option<&FinalTree> {
-        // Of several that are as new, the first.
+        // Reversed so that the first tree wins a tie.
         self.trees.iter().rev().max_by_key(|tree| tree.zxid)
     }
 }
 
-/// All that one server has when all is quiet.
+/// One server's complete tree once the ensemble is quiescent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinalTree {
     pub server: u64,
     /// The last zxid applied, or that of a sync before the tree was read.
     pub zxid: i64,
-    /// Whether the tree was taken at exactly `zxid`; otherwise it may hold what came later.
+    /// Whether the tree was read at exactly `zxid`. Otherwise it may include later changes.
     pub exact: bool,
     pub digest: Option<u64>,
     pub znodes: BTreeMap<Path, FinalZnode>,
@@ -465,7 +464,7 @@ pub struct FinalZnode {
 /// The committed entries, merged from the logs of all servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Log {
-    /// In the order of their zxids.
+    /// The entries in zxid order.
     pub entries: Vec<LogEntry>,
 }
 
@@ -479,29 +478,29 @@ pub struct LogEntry {
     pub command: LogCommand,
 }
 
-/// Who proposed an entry: a server's connection, and the number of the proposal on it.
+/// The proposer of an entry: a server's connection, and the proposal's sequence number on it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Origin {
     pub server: u64,
-    /// 0: the leader itself.
+    /// 0 means the leader itself.
     pub connection: u64,
     pub sequence: u64,
 }
 
 impl Origin {
-    /// The server, and the number that it has given the connection.
+    /// The server ID and that server's number for the connection.
     pub(crate) fn connection(self) -> (u64, u64) {
         (self.server, self.connection)
     }
 }
 
-/// The command in an entry. Passwords are fingerprints: equal if they are.
+/// The command in an entry. Passwords are stored as fingerprints, which are equal for equal passwords.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogCommand {
-    /// Nothing: consensus' own entries.
+    /// An internal consensus entry, which has no effect on the state.
     Blank,
     Open {
         /// The id that the session gets.
@@ -517,12 +516,12 @@ pub enum LogCommand {
     Close {
         session: i64,
     },
-    /// Of a session that was silent since it was attached at that zxid and had sent writes up to that
-    /// number.
+    /// Expires a silent session that was attached at zxid `attached_at` and whose writes had reached
+    /// `next_sequence`.
     Expire {
         session: i64,
         attached_at: i64,
-        /// `None`: it is to end whatever it has written.
+        /// `None` expires the session regardless of its writes.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         next_sequence: Option<u64>,
     },
@@ -537,18 +536,18 @@ pub enum LogCommand {
         paths: Vec<Path>,
         never_used_ms: i64,
     },
-    /// The ensemble's members, as `server.N=...` lines, each with its line end. Empty: a server alone.
+    /// The ensemble's members as newline-terminated `server.N=...` lines. Empty for a standalone server.
     Configure {
         members: String,
         changed_ms: i64,
     },
-    /// A write that this vocabulary has no words for: what comes after it cannot be judged.
+    /// A write that the checker cannot represent. Later entries cannot be checked.
     Unknown {
         what: String,
     },
 }
 
-/// Settings that travel with a write and decide its result.
+/// Settings that are logged with a write and affect its result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rules {
@@ -556,13 +555,13 @@ pub struct Rules {
     pub enforce_quota: bool,
     pub ttl_disabled: bool,
     pub x509_enabled: bool,
-    /// Servers write it down only where it is true.
+    /// Serialized only if true.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sasl_enabled: bool,
 }
 
 impl Request {
-    /// Whether it becomes a log entry.
+    /// Whether the request becomes a log entry.
     #[must_use]
     pub fn is_write(&self) -> bool {
         matches!(
@@ -577,7 +576,7 @@ impl Request {
         )
     }
 
-    /// Whether it is a write that the first releases cannot apply.
+    /// Whether this is a write that the earliest releases cannot apply.
     pub(crate) fn is_extended(&self) -> bool {
         match self {
             Self::ExtendedWrite(_) => true,
@@ -589,7 +588,7 @@ impl Request {
         }
     }
 
-    /// Whether a server answers it from its own state.
+    /// Whether a server answers the request from its local state.
     #[must_use]
     pub fn is_read(&self) -> bool {
         matches!(
@@ -605,7 +604,7 @@ impl Request {
         )
     }
 
-    /// The znode that is written or read; of a numbered create its path without the number.
+    /// The znode that is written or read. For a sequential create, the path without the sequence number.
     pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Create { path, .. }
@@ -627,7 +626,7 @@ impl Request {
         parts.any(|part| matches!(part, Self::Create { kind, .. } if kind.is_ephemeral()))
     }
 
-    /// Those of a multi; anything else has itself for its only part.
+    /// The parts of a multi. Any other request is its own single part.
     pub(crate) fn parts(&self) -> &[Self] {
         match self {
             Self::Multi(parts) | Self::MultiRead(parts) => parts,
@@ -648,7 +647,7 @@ impl Request {
 }
 
 impl Operation {
-    /// Its parts, each with its reply or its error code, if an answer came.
+    /// The request's parts, each with its reply or error code if a response arrived.
     pub fn answers(&self) -> impl Iterator<Item = (&Request, Option<Result<&Reply, i32>>)> {
         let parts = self.request.parts().iter().enumerate();
         parts.map(|(index, part)| (part, self.outcome.of_part(index)))
@@ -682,8 +681,9 @@ impl Reply {
         }
     }
 
-    /// Whether an answer says what is expected, with a stat like that. It may have names in any order,
-    /// be without a stat, and show no hashes of passwords, which are for those who may administer.
+    /// Whether the response `seen` matches this expected reply, comparing stats with `are_alike`. The
+    /// response may list names in any order, omit the stat, and hide password hashes, which require the
+    /// admin permission.
     pub(crate) fn is_told_by(&self, seen: &Self, are_alike: fn(&Stat, &Stat) -> bool) -> bool {
         if let (Some(stat), Some(seen)) = (self.stat(), seen.stat())
             && !are_alike(&stat, &seen)
@@ -720,7 +720,7 @@ impl Reply {
         }
     }
 
-    /// The path that a create has made.
+    /// The path of the created znode.
     pub fn created(&self) -> Option<&Path> {
         match self {
             Self::Path(path) | Self::Created { path, .. } => Some(path),
@@ -730,7 +730,7 @@ impl Reply {
 }
 
 impl Outcome {
-    /// The zxid in the answer's header, if one came.
+    /// The zxid in the response's header, if a response arrived.
     #[must_use]
     pub fn zxid(&self) -> Option<i64> {
         match self {
@@ -744,7 +744,7 @@ impl Outcome {
         matches!(self, Self::Done { .. })
     }
 
-    /// The error that was answered.
+    /// The error that the server returned, if any.
     pub fn error(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused { code, .. } => ErrorCode::from_code(*code),

@@ -1,8 +1,9 @@
-//! The log as oracle: applies it once more, and compares every answer with it.
+//! Uses the log as an oracle: replays it and compares every response with the result.
 //!
-//! A write's answer must be what its entry makes of it; a read's, the state at exactly the zxid in
-//! the reply. What has no answer is found in the log or not, so from here on its outcome is known
-//! ([`Oracle::entry_of`]). An oracle that cannot be right (it has entries nobody can read) judges nothing.
+//! A write's response must match the result of its entry. A read's response must match the state at exactly
+//! the zxid in the reply. An unanswered write either is in the log or is not, so later checks know its
+//! outcome ([`Oracle::entry_of`]). If the log has entries that cannot be interpreted, the oracle checks
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use crate::proposers;
 use crate::replay::{Effect, Replay};
 use crate::tree::{Change, Tree, Znode, permits};
 
-/// Codes that a server answers with before a request gets to the log.
+/// Errors that a server may return before a request reaches the log.
 const LOCAL_REFUSALS: [ErrorCode; 10] = [
     ErrorCode::SystemError,
     ErrorCode::MarshallingError,
@@ -33,39 +34,39 @@ const LOCAL_REFUSALS: [ErrorCode; 10] = [
     ErrorCode::ThrottledOp,
 ];
 
-/// The log, applied.
+/// The result of replaying the log.
 pub(crate) struct Oracle<'h> {
     log: &'h [LogEntry],
-    /// Of each entry.
+    /// The effect of each entry.
     effects: Vec<Effect>,
-    /// In the order of the log.
+    /// All changes with their zxids, in log order.
     pub(crate) changes: Vec<(i64, Change)>,
-    /// For each operation of the history: its place in the log.
+    /// The log position of each operation in the history.
     places: Vec<Option<usize>>,
     pub(crate) sessions: BTreeMap<i64, Life>,
-    /// The znodes that each request to set watches found at its zxid, list by list.
+    /// For each `SetWatches` request, the watched znodes at its zxid, in the order of its lists.
     pub(crate) rearmed: BTreeMap<usize, Vec<Option<Znode>>>,
 }
 
-/// A session, as the log has it.
+/// A session's lifecycle according to the log.
 #[derive(Default)]
 pub(crate) struct Life {
-    /// How often it was opened.
+    /// How many times the session was opened.
     pub(crate) opened: usize,
-    /// Who was given it, one after the other.
+    /// The connections that were granted the session, in order.
     pub(crate) granted: Vec<Origin>,
-    /// When it ended, and whether it expired.
+    /// The zxid at which the session ended, and whether it expired.
     pub(crate) end: Option<(i64, bool)>,
 }
 
-/// Something to compare with the state at one zxid.
+/// An observation to compare with the state at one zxid.
 enum Sight<'h> {
     Answer(usize, &'h Operation),
     Tree(&'h FinalTree),
 }
 
 impl<'h> Oracle<'h> {
-    /// `None` if there is no log, or one that cannot be applied.
+    /// Replays the log and runs the checks. Returns `None` if the log is missing or cannot be replayed.
     pub(crate) fn of(judge: &Judge<'h>) -> Option<Self> {
         let log = &judge.history.log.as_ref()?.entries;
         judge_order(judge, log);
@@ -97,7 +98,7 @@ impl<'h> Oracle<'h> {
         for (_, sight) in sights {
             oracle.compare(judge, &replay.tree, &sight);
         }
-        // Those that were read znode by znode when all was quiet.
+        // These trees were read znode by znode while the ensemble was quiescent.
         for seen in judge.history.trees.iter().filter(|tree| !tree.exact) {
             oracle.judge_tree(judge, &replay.tree, seen);
         }
@@ -106,7 +107,7 @@ impl<'h> Oracle<'h> {
         Some(oracle)
     }
 
-    /// Why nothing can be judged by a log with this entry.
+    /// Returns a reason if this entry makes the log unusable as an oracle.
     fn obstacle(&self, entry: &LogEntry, effect: &Effect, tree: &Tree) -> Option<String> {
         let zxid = entry.zxid;
         if let LogCommand::Write { session, .. } | LogCommand::Close { session } = &entry.command
@@ -158,18 +159,18 @@ impl<'h> Oracle<'h> {
         self.place_of(zxid).map(|place| &self.log[place].command)
     }
 
-    /// The zxid and the effect of an operation; `None`: it is not in the log.
+    /// The zxid and effect of an operation, or `None` if it is not in the log.
     pub(crate) fn entry_of(&self, operation: usize) -> Option<(i64, &Effect)> {
         let place = self.places[operation]?;
         Some((self.log[place].zxid, &self.effects[place]))
     }
 
-    /// When a session ended, and whether it expired.
+    /// The zxid at which a session ended, and whether it expired.
     pub(crate) fn end_of(&self, session: i64) -> Option<(i64, bool)> {
         self.sessions.get(&session)?.end
     }
 
-    /// Paths that sessions changed of whose requests nothing was recorded.
+    /// The paths changed by sessions that have no recorded requests.
     pub(crate) fn changed_by_strangers(&self, judge: &Judge<'_>) -> impl Iterator<Item = &Path> {
         let by_stranger = |zxid: &i64| match self.command_at(*zxid) {
             Some(
@@ -184,7 +185,7 @@ impl<'h> Oracle<'h> {
         changes.map(|(_, change)| &change.path)
     }
 
-    /// Writes that were answered.
+    /// Checks the answered writes against their log entries.
     fn judge_answered(&mut self, judge: &Judge<'h>) {
         let is_named = judge.history.header.promises.replies_name_their_state;
         let mut taken: BTreeMap<usize, &Operation> = BTreeMap::new();
@@ -197,7 +198,7 @@ impl<'h> Oracle<'h> {
             }
             let is_local = operation.outcome.error().is_some_and(is_local);
             let place = self.place_of(zxid).filter(|place| {
-                // Its zxid is then that of whatever was applied last, perhaps of a write just like it.
+                // A local rejection carries the last applied zxid, which may belong to an identical write.
                 let may_be_local = !taken.contains_key(place)
                     && matches!(self.effects[*place], Effect::Written(Err(_)));
                 asks_for(&self.log[*place].command, operation) && (!is_local || may_be_local)
@@ -226,14 +227,14 @@ impl<'h> Oracle<'h> {
         }
     }
 
-    /// Finds the entries of writes that were not answered, and entries that nobody asked for.
+    /// Matches unanswered writes to entries, and reports entries that no client requested.
     fn judge_unanswered(&mut self, judge: &Judge<'h>) {
         let answered: BTreeSet<usize> = self.places.iter().flatten().copied().collect();
-        // Of each session, the entries that took effect.
+        // The entries that took effect, by session.
         let mut done: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
         for (place, (entry, effect)) in self.log.iter().zip(&self.effects).enumerate() {
             match (&entry.command, effect) {
-                // An entry of a session that had ended changes nothing, whoever sent it.
+                // An entry of an ended session changes nothing, so its sender does not matter.
                 (_, Effect::Written(Err(ErrorCode::SessionExpired)))
                     if !answered.contains(&place) => {}
                 (LogCommand::Write { session, .. }, Effect::Written(_))
@@ -264,8 +265,8 @@ impl<'h> Oracle<'h> {
         }
     }
 
-    /// Both the entries of a session and its writes are in order: an entry that is not known is that of a
-    /// write between the neighbours'.
+    /// Matches a session's remaining entries to its unanswered writes. Both are ordered, so an unmatched
+    /// entry must belong to a write between those of its matched neighbours.
     fn find_unanswered(
         &mut self,
         judge: &Judge<'h>,
@@ -361,7 +362,7 @@ impl<'h> Oracle<'h> {
         for (part, answer) in operation.answers() {
             let expected = match (part, answer) {
                 (Request::ExtendedRead(read), answer) => {
-                    // How much a server keeps is its own matter.
+                    // Each server decides how much change history it retains.
                     let oldest = match answer {
                         Some(Ok(Reply::Changes(changes))) => changes.oldest,
                         _ => Zxid::ZERO,
@@ -402,7 +403,7 @@ impl<'h> Oracle<'h> {
         }
     }
 
-    /// The promise that is broken when a znode was shown as it was not.
+    /// The guarantee that is violated when a response misreports a znode.
     fn promise_of_sight(&self, expected: Option<&Znode>, seen: Option<Stat>) -> Promise {
         let stats = expected.map(|znode| znode.stat).into_iter().chain(seen);
         let mut zxids = stats.clone().flat_map(|stat| [stat.czxid.0, stat.mzxid.0]);
@@ -424,7 +425,7 @@ impl<'h> Oracle<'h> {
         let server = seen.server;
         for (path, znode) in tree.znodes() {
             let found = seen.znodes.get(path);
-            // The system's own znodes may be left out of what was read.
+            // The system znodes may be missing from the tree that was read.
             let is_same = match found {
                 Some(found) => found.data == znode.data && found.stat == znode.stat,
                 None => &**path == "/" || path.starts_with("/zookeeper"),
@@ -456,7 +457,7 @@ impl<'h> Oracle<'h> {
     }
 }
 
-/// Zxids and terms need no state.
+/// Checks the order of zxids and terms, which needs no replay.
 fn judge_order(judge: &Judge<'_>, log: &[LogEntry]) {
     for pair in log.windows(2) {
         let (before, after) = (&pair[0], &pair[1]);
@@ -471,7 +472,7 @@ fn judge_order(judge: &Judge<'_>, log: &[LogEntry]) {
     }
 }
 
-/// Reads that were answered, and trees, by their zxids.
+/// The answered reads and exact trees, sorted by zxid.
 fn sights_of<'h>(judge: &Judge<'h>) -> Vec<(i64, Sight<'h>)> {
     let history = judge.history;
     if !history.header.promises.replies_name_their_state {
@@ -493,12 +494,12 @@ fn sights_of<'h>(judge: &Judge<'h>) -> Vec<(i64, Sight<'h>)> {
     sights
 }
 
-/// Whether a server may answer so before a request gets to the log.
+/// Whether a server may return this error before a request reaches the log.
 fn is_local(error: ErrorCode) -> bool {
     LOCAL_REFUSALS.contains(&error)
 }
 
-/// Whether an entry is what an operation asked for.
+/// Whether an entry's command matches an operation's request.
 fn asks_for(command: &LogCommand, operation: &Operation) -> bool {
     match command {
         LogCommand::Write { session, write, .. } => {
@@ -511,7 +512,7 @@ fn asks_for(command: &LogCommand, operation: &Operation) -> bool {
     }
 }
 
-/// The answer of a write whose entry is known.
+/// Checks a write's response against the effect of its entry.
 fn judge_answer(judge: &Judge<'_>, operation: &Operation, effect: &Effect, is_local: bool) {
     let is_true = match (effect, &operation.outcome) {
         (Effect::Written(Ok(expected)), Outcome::Done { reply, .. }) => {
@@ -542,7 +543,7 @@ fn judge_answer(judge: &Judge<'_>, operation: &Operation, effect: &Effect, is_lo
     });
 }
 
-/// Whether some parts of a multi were done and some were not.
+/// Whether a multi was only partly applied.
 fn is_partial(reply: &Reply) -> bool {
     let Reply::Results(results) = reply else {
         return false;
@@ -551,7 +552,8 @@ fn is_partial(reply: &Reply) -> bool {
     results.iter().any(is_done) && !results.iter().all(is_done)
 }
 
-/// Whether somebody may read, as far as it is known who that is.
+/// Whether `identities` have a `wanted` permission, or `None` if the recorded identities cannot decide
+/// that.
 pub(crate) fn may_read(acl: Option<&[Acl]>, wanted: Perms, identities: &[Id]) -> Option<bool> {
     let mut schemes = acl.into_iter().flatten().map(|entry| entry.grantee().0);
     match permits(acl, wanted, identities) {

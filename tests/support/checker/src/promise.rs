@@ -1,68 +1,69 @@
-//! The promises by name. `docs/guarantees.md` has the same names, and what each means for a user.
+//! The guarantees that the checker verifies. `docs/guarantees.md` uses the same names and explains each for
+//! users.
 //!
-//! A [`Violation`] names the promise that was broken, so that a failing run says at once what is at
-//! stake. Each promise has at least one spoilt history among the tests that must break it.
+//! A [`Violation`] names the broken guarantee, so that a failing run shows its impact immediately. For each
+//! guarantee, the tests include at least one corrupted history that must violate it.
 
 use std::fmt;
 
 crate::listed! {
-    /// What a server promises, as far as its clients, its log and its replicas can show it. The names are those
-    /// of `docs/guarantees.md`.
+    /// A server guarantee that can be verified from clients, the log and the replicas. The names match
+    /// `docs/guarantees.md`.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub enum Promise {
-        /// A write that was acknowledged is in the log, at the zxid of the reply, and in the end.
+        /// An acknowledged write is in the log at the zxid of its reply, and in the final state.
         AcknowledgedWritesSurvive = "durability.acknowledged-writes-survive",
-        /// A write is done at most once, and not at all if it was refused or never asked for.
+        /// A write is applied at most once, and never if it was rejected or not requested.
         NothingIsDoneTwice = "durability.nothing-is-done-twice",
-        /// What was committed has one order: zxids and terms never go back.
+        /// Committed entries have a single order: zxids and terms never decrease.
         OneOrder = "durability.one-order",
-        /// A multi is done whole or not at all, at one zxid.
+        /// A multi is applied entirely, at one zxid, or not at all.
         MultiIsAtomic = "consistency.multi-is-atomic",
-        /// Writes take effect at one moment between question and answer.
+        /// A write takes effect at one instant between its request and its response.
         WritesAreLinearizable = "consistency.writes-are-linearizable",
-        /// What is read after a sync is not older than anything that was answered before the sync.
+        /// A read after a sync is at least as recent as any response that preceded the sync.
         SyncIsABarrier = "consistency.sync-is-a-barrier",
-        /// The answer to a write is what its place in the log makes of it.
+        /// A write's response is the result of applying it at its position in the log.
         WritesAnswerTruly = "consistency.writes-answer-truly",
         /// A read shows the committed state of exactly the zxid in its reply.
         ReadsShowTheirZxid = "consistency.reads-show-their-zxid",
-        /// Requests of a session are answered and done in the order in which they were sent.
+        /// A session's requests are applied and answered in the order in which they were sent.
         SessionOrder = "order.session-order",
-        /// No session sees the past after it saw the present, on any server.
+        /// A session never sees older state than it has already seen, on any server.
         NoGoingBack = "order.no-going-back",
-        /// Numbers of sequential znodes under one parent never repeat and never go back.
+        /// Sequence numbers under one parent never repeat or decrease.
         NumbersNeverRepeat = "numbers.never-repeat",
-        /// An ephemeral is there as long as its session, no longer and no shorter.
+        /// An ephemeral znode exists for exactly as long as its session.
         EphemeralsLiveWithTheirSession = "ephemerals.live-with-their-session",
-        /// No session expires within its timeout after a touch that was acknowledged.
+        /// No session expires within its timeout after an acknowledged touch.
         NoEarlyExpiry = "sessions.no-early-expiry",
-        /// A session that is silent for long enough ends.
+        /// A session that stays silent eventually expires.
         NoImmortals = "sessions.no-immortals",
-        /// Nothing is done for a session that has ended, and it cannot be resumed.
+        /// A session that has ended cannot be resumed, and none of its requests are applied.
         EndedIsEnded = "sessions.ended-is-ended",
-        /// Session ids never repeat, and resuming takes a log entry with the right password.
+        /// Session IDs never repeat, and resuming a session requires a log entry with the correct password.
         IdsAreUnique = "sessions.ids-are-unique",
-        /// Fencing tokens of one lock never repeat, and never go back for one client.
+        /// A lock's fencing tokens never repeat, and never decrease for one client.
         TokensIncrease = "fencing.tokens-increase",
-        /// A write guarded by a token is refused once a later one was let through.
+        /// A write guarded by a token is rejected once a later token has been accepted.
         OldTokensAreRefused = "fencing.old-tokens-are-refused",
-        /// A change fires a one-shot watch exactly once, and every change a persistent one.
+        /// A one-shot watch fires exactly once, and a persistent watch fires for every change.
         WatchesFire = "watches.every-change-once",
-        /// No event comes for what did not happen, or was not watched.
+        /// No event is sent for a change that did not happen or was not watched.
         NoFalseEvents = "watches.nothing-else",
         /// The event comes before any reply that shows the change or a later state.
         EventsComeFirst = "watches.before-the-data",
         /// Events come in the order of their changes.
         EventsInOrder = "watches.in-order",
-        /// No event shows a path to somebody who may not read it.
+        /// No event reveals a path to a client that may not read it.
         EventsRespectAcls = "watches.respect-acls",
-        /// A watch set again after a reconnect makes up for what happened meanwhile.
+        /// A watch that is restored after a reconnect reports the changes that the client missed.
         WatchesSurviveReconnects = "watches.survive-reconnects",
-        /// Servers that have applied the same have the same.
+        /// Servers that have applied the same entries have the same state.
         ReplicasAgree = "replicas.agree",
-        /// Nobody loses a connection to a server that nothing happened to.
+        /// No client loses its connection to a server that was unaffected by faults.
         SurvivorsKeepTheirClients = "connections.survivors-keep-their-clients",
-        /// Answers come, and make sense.
+        /// Responses arrive and are valid.
         AnswersMakeSense = "connections.answers-make-sense",
     }
 }
@@ -73,7 +74,7 @@ impl fmt::Display for Promise {
     }
 }
 
-/// A promise that was broken, and how.
+/// A violated guarantee, with a description of the violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub promise: Promise,

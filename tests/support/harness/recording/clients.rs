@@ -1,4 +1,4 @@
-//! The clients of a run, on a thread of their own.
+//! The clients of a run, which execute on their own thread.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,45 +17,45 @@ use crate::ensemble::{Ensemble, PATIENCE};
 use crate::process::POLL;
 use crate::server::Product;
 
-/// As all ensembles of tests have it.
+/// The tick of all test ensembles.
 const TICK_NS: u64 = 200_000_000;
-/// Without the log the order of what was done is searched for, in each of these alone.
+/// The number of subtrees. Without the log, the linearizability search runs on each separately.
 const SUBTREES: u64 = 3;
 /// How many turns in a thousand fill the window of a client.
 const BURSTS: u64 = 500;
 /// How many reads in a thousand leave a watch.
 const WATCHES: u64 = 300;
-/// How many turns in a thousand a restless client does something else with its session.
+/// How many turns in a thousand a restless client disrupts its session.
 const WHIMS: u64 = 25;
 
-/// One client, as far as a test decides about it.
+/// The parameters of one client that a test controls.
 #[derive(Clone, Copy, Debug)]
 pub struct Behaviour {
-    /// The server it goes to first.
+    /// The server that the client connects to first.
     pub home: u64,
     pub timeout: Duration,
-    /// Whether it sometimes goes to another server, closes its session, stands still, or leaves its
-    /// session to expire.
+    /// Whether the client sometimes switches servers, closes its session, stalls, or lets its session
+    /// expire.
     pub is_restless: bool,
-    /// Between two turns, on average: a machine with two processors has to get to do all the rest, and
-    /// where the order of what was done is searched for, there must not be too much of it.
+    /// The mean pause between turns. It leaves CPU time for the servers on a two-core machine, and keeps
+    /// the history small enough for the linearizability search.
     pub think: Duration,
-    /// Requests that it may have under way at once.
+    /// The most requests that the client has in flight.
     pub window: usize,
 }
 
-/// Clients at work. They end when this is dropped, and what they had asked for stays unknown.
+/// Running clients. Dropping this stops them, and leaves the outcomes of in-flight requests unknown.
 #[derive(Debug)]
 pub struct Clients {
     pub recorder: Recorder,
-    /// Whoever makes the faults says here which servers something may be wrong with.
+    /// The servers that faults may currently affect, as set by the test.
     pub disturbed: Disturbed,
     running: Running,
     runtime: Runtime,
 }
 
 impl Clients {
-    /// Makes what they work on, and has them begin.
+    /// Creates the workload's znodes and starts the clients.
     pub fn start(
         product: Product,
         servers: impl IntoIterator<Item = (u64, SocketAddr)>,
@@ -85,8 +85,8 @@ impl Clients {
         }
     }
 
-    /// Once nothing is in anybody's way any more: every client gets a write done and is calm from then on,
-    /// and what the servers that are awake have is read when all have applied the same.
+    /// Quiesces the run after all faults have ended. Every client completes a write and then goes idle. The
+    /// state of the awake servers is read once they have applied the same entries.
     pub fn settle(&mut self, ensemble: &Ensemble, patience: Duration) -> Result<(), String> {
         let awake = ensemble.awake();
         let addresses = awake.iter().map(|id| (*id, ensemble.address(*id)));
@@ -94,7 +94,7 @@ impl Clients {
         self.running.stop_faulty_phase();
         self.runtime.block_on(self.running.settle(patience))?;
         let deadline = Instant::now() + patience;
-        // Another product has no such word.
+        // ZooKeeper has no such command.
         while ensemble.product() == Product::Quorate {
             let digests = digests(ensemble, &awake);
             let is_level = digests.windows(2).all(|two| two[0].zxid == two[1].zxid);
@@ -107,8 +107,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Ends them, and has the servers that are awake stop. Returns all that can be judged, and what is wrong
-    /// without any judgement: what clients complain of, what servers say, and what is on their disks.
+    /// Stops the clients and the awake servers. Returns the history, and the problems found without the
+    /// checker in client errors, server logs and data directories.
     pub fn finish(
         self,
         ensemble: &mut Ensemble,
@@ -130,7 +130,7 @@ impl Clients {
     }
 }
 
-/// The answers to `hash`: at which zxid, and the digest.
+/// Each server's zxid and digest, from the `hash` command.
 fn digests(ensemble: &Ensemble, ids: &[u64]) -> Vec<DigestAt> {
     let one = |id: &u64| {
         let text = ensemble.word(*id, "hash").ok()?;
@@ -153,7 +153,7 @@ fn workload(
 ) -> Workload {
     let mut workload = Workload::draw(seed, servers);
     workload.subtrees = SUBTREES;
-    // They go on for as long as there are faults.
+    // Clients keep running for as long as the faults do.
     workload.operations_per_subtree = u64::MAX;
     workload.deeds = Deed::ALL.map(|deed| weight(deed, product)).into();
     workload.whims = Whim::ALL.map(often).into();
@@ -162,7 +162,8 @@ fn workload(
     let drawn = std::mem::take(&mut workload.clients);
     let behaviours = behaviours.iter().zip(drawn.iter().cycle());
     let clients = (1..).zip(behaviours).map(|(client, (behaviour, drawn))| {
-        // One kind of watch for each client, where a server has trouble with two.
+        // ZooKeeper has trouble with both kinds of watch on one client, so each of its clients uses one
+        // kind.
         let follows = product == Product::Quorate || client % 2 == 0;
         let watches_once = product == Product::Quorate || !follows;
         let mut manners = drawn.manners.clone();
@@ -188,11 +189,12 @@ fn weight(deed: Deed, product: Product) -> u64 {
     match deed {
         Deed::Set => 20,
         Deed::Number | Deed::Several => 8,
-        // More than are numbered, or a server's answer that lists them gets too long some day.
+        // Deletes outweigh sequential creates, or the response that lists them would eventually grow too
+        // large.
         Deed::Unnumber => 10,
         Deed::CompareAndSet | Deed::Read | Deed::ReadRecent => 8,
         Deed::Create => 5,
-        // Not everything that is done to them on the way can be told from outside.
+        // Some effects on these operations cannot be observed from outside the server.
         Deed::Perish | Deed::Secret | Deed::Permit | Deed::Unfollow
             if product == Product::ApacheZookeeper =>
         {
@@ -202,7 +204,8 @@ fn weight(deed: Deed, product: Product) -> u64 {
     }
 }
 
-/// What else is done to a session is the simulation's business, where waiting takes no time.
+/// The weight of a session disruption. The remaining kinds are left to the simulation, where waiting is
+/// free.
 fn often(whim: Whim) -> u64 {
     match whim {
         Whim::Move => 3,

@@ -1,6 +1,6 @@
-//! What a client does next, from what it has learnt so far.
+//! Chooses a client's next request from what it has observed so far.
 //!
-//! Every value is written once only, so that a read says which write it shows.
+//! Every written value is unique, so a read identifies the write that it observes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,16 +14,16 @@ use crate::places::{ACLS, NODES, Places, REGISTERS, SECRETS, acl};
 use crate::raw::Raw;
 use crate::recorder::Recorder;
 
-/// Znodes of its own making that a client remembers, to delete them.
+/// The most sequential znodes that a client remembers for later deletion. Also bounds its recent zxids.
 const REMEMBERED_MAX: usize = 64;
 
 quorate_checker::listed! {
-    /// What there is to do. Each run does some of it, each to its own degree.
+    /// The kinds of client operation. Each run uses a subset, with its own weights.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Deed {
-        /// Sets a register to a value, whatever it was.
+        /// Sets a register unconditionally.
         Set,
-        /// Sets a register if it is as it was last seen.
+        /// Sets a register if its version is the one last seen.
         CompareAndSet,
         /// Reads a register, with a watch or without.
         Read,
@@ -31,48 +31,48 @@ quorate_checker::listed! {
         ReadRecent,
         /// Several reads in one request.
         ReadSeveral,
-        /// Creates a znode that comes and goes.
+        /// Creates a znode that clients repeatedly create and delete.
         Create,
         Delete,
-        /// Looks whether it is there.
+        /// Checks whether a znode exists.
         LookFor,
-        /// Creates a numbered znode.
+        /// Creates a sequential znode.
         Number,
-        /// Deletes a numbered znode.
+        /// Deletes a sequential znode.
         Unnumber,
-        /// Creates an ephemeral that others want as well.
+        /// Creates an ephemeral that other clients contend for.
         Hold,
-        /// Deletes it.
+        /// Deletes a contended ephemeral.
         Release,
         List,
-        /// Counts descendants, or asks for its own ephemerals.
+        /// Counts descendants, or lists the session's ephemerals.
         Count,
         /// Several writes in one request, some of which fail.
         Several,
-        /// Reads, sets or lists what is not for everybody.
+        /// Reads, sets or lists a znode with a restrictive ACL.
         Secret,
-        /// Changes who may.
+        /// Changes the ACL of such a znode.
         Permit,
-        /// A persistent watch.
+        /// Adds a persistent watch.
         Follow,
-        /// Takes a watch away.
+        /// Removes a watch.
         Unfollow,
-        /// A container or a znode with a time to live.
+        /// Creates or uses a container or TTL znode.
         Perish,
     }
 }
 
-/// What one client knows and what it makes of that.
+/// One client's request generator and the observations that it draws on.
 pub(crate) struct Deeds {
     client: u32,
-    /// In the order of [`Deed::ALL`].
+    /// The weight of each deed, in the order of [`Deed::ALL`].
     pub(crate) weights: Vec<u64>,
     /// How many reads in a thousand leave a watch.
     pub(crate) watches: u64,
     pub(crate) follows: bool,
-    /// How many turns in a thousand are for what ZooKeeper does not have.
+    /// How many turns in a thousand use extensions that ZooKeeper lacks.
     pub(crate) extensions: u64,
-    /// Zxids of its last answers.
+    /// The zxids of the most recent responses, newest first.
     zxids: VecDeque<i64>,
     dice: Dice,
     recorder: Recorder,
@@ -80,12 +80,12 @@ pub(crate) struct Deeds {
     /// The stat of each path as it was last seen.
     seen: BTreeMap<Path, Stat>,
     numbered: VecDeque<Path>,
-    /// Parents of numbered znodes that were deleted.
+    /// The parents of sequential znodes that this client has deleted.
     has_deleted: BTreeSet<Path>,
 }
 
 impl Deeds {
-    /// Of a client that does nothing by itself.
+    /// Creates a generator with no weights, as for a client that generates no load of its own.
     pub(crate) fn new(client: u32, dice: Dice, recorder: Recorder) -> Self {
         Self {
             client,
@@ -103,7 +103,7 @@ impl Deeds {
         }
     }
 
-    /// A value that nobody else ever writes.
+    /// Returns a value that is unique across all clients.
     fn value(&mut self) -> Data {
         self.values += 1;
         let padding = ".".repeat(match self.dice.below(20) {
@@ -114,7 +114,7 @@ impl Deeds {
         Data::from(format!("c{}-{}{padding}", self.client, self.values))
     }
 
-    /// What to do in a subtree: mostly one request, sometimes several that belong together.
+    /// Returns the next requests for a subtree: usually one, sometimes several related ones.
     pub(crate) fn next(&mut self, subtree: u64, raw: &Raw) -> Vec<Request> {
         if self.extensions > 0 && self.dice.permille(self.extensions) {
             return self.extended(subtree);
@@ -213,7 +213,7 @@ impl Deeds {
         }]
     }
 
-    /// Sets a znode to a value of its own; any version is -1.
+    /// Builds a request that sets a znode to a unique value. Version -1 matches any version.
     pub(crate) fn set(&mut self, path: Path, version: i32) -> Request {
         Request::SetData {
             path,
@@ -258,7 +258,7 @@ impl Deeds {
         }
     }
 
-    /// Mostly any, sometimes the last one seen.
+    /// Usually returns -1 (any version), sometimes the version last seen.
     fn version_of(&mut self, path: &Path) -> i32 {
         match self.dice.below(3) {
             0 => self.last_version_of(path),
@@ -270,7 +270,7 @@ impl Deeds {
         self.seen.get(path).map_or(-1, |stat| stat.version)
     }
 
-    /// All of it or nothing. What makes it fail stands at any place.
+    /// Builds a multi. A failing part may be at any position.
     fn several(&mut self, subtree: u64) -> Request {
         let mut parts = Vec::new();
         for index in 0..REGISTERS {
@@ -301,7 +301,7 @@ impl Deeds {
         });
         if self.dice.permille(250) {
             let at = self.dice.index(parts.len() + 1);
-            // Fails for sure.
+            // This check always fails.
             let (path, version) = (Places::top(subtree), 1_000_000);
             parts.insert(at, Request::Check { path, version });
         }
@@ -329,14 +329,15 @@ impl Deeds {
             _ => -1,
         };
         let acl = match self.dice.below(ACLS + 1) {
-            // Whoever the client has proved to be; refused if that is nobody.
+            // The `auth` scheme stands for the client's identities, and is rejected if it has none.
             ACLS => vec![AclEntry::new(Perms::ALL, "auth", "")],
             index => acl(index),
         };
         Request::SetAcl { path, acl, version }
     }
 
-    /// Takes away a watch that it has, seldom one that it has not; leaves one if there is none.
+    /// Removes one of the client's watches, or occasionally one that it may not have. Sets a watch if it
+    /// has none.
     fn unfollow(&mut self, register: Path, raw: &Raw) -> Request {
         let (which, path) = match raw.watch(self.dice.index(1 << 16)) {
             Some((which, path)) if self.dice.permille(900) => (which, Path::clone(path)),
@@ -372,7 +373,7 @@ impl Deeds {
         }
     }
 
-    /// Ephemerals are gone with the session, and nobody counts on what was seen before.
+    /// Discards the cached stats. Ephemerals end with the session, so earlier observations are stale.
     pub(crate) fn forget(&mut self) {
         self.seen.clear();
     }
@@ -383,7 +384,7 @@ impl Deeds {
             self.zxids.truncate(REMEMBERED_MAX);
         }
         if matches!(answer.request, Request::Multi(_)) && answer.outcome.is_done() {
-            // What was rolled back has the code 0.
+            // Rolled-back parts have code 0.
             let mut parts = answer.answers();
             let failed = parts.position(|(_, it)| matches!(it, Some(Err(code)) if code != 0));
             self.recorder.mark(match failed {
@@ -432,7 +433,7 @@ impl Deeds {
             (Request::GetChildren { path, .. }, Reply::Children { names, .. })
                 if path.ends_with("/q") =>
             {
-                // The oldest of what others have made.
+                // Also queue the oldest child for deletion, even if another client created it.
                 let oldest = names.iter().min();
                 let oldest = oldest.map(|name| Path::from(format!("{path}/{name}")));
                 self.numbered.extend(oldest);
@@ -460,7 +461,7 @@ impl Deeds {
     }
 }
 
-/// Whatever its version is.
+/// Builds an unconditional delete.
 fn delete(path: Path) -> Request {
     let version = -1;
     Request::Delete { path, version }

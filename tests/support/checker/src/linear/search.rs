@@ -1,24 +1,24 @@
-//! The search of Wing and Gong, with Lowe's memory of what has been tried.
+//! The linearizability search of Wing and Gong, with Lowe's memoization.
 //!
-//! Operations that change nothing are not branched on: where one can stand, it may as well stand at
-//! once. What is left to try are orders of changes that overlap in time.
+//! The search does not branch on operations that change nothing: each is placed as soon as it is valid.
+//! Only the orders of concurrent changes remain to be explored.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Bound;
 
-/// Something whose operations can be tried one after the other.
+/// A sequential specification against which operations are checked.
 pub trait Model {
     type State: Clone + Hash;
     type Operation;
 
     fn initial(&self) -> Self::State;
 
-    /// Does an operation, if it can stand here with the outcome that it had. If not, the state is of no more
-    /// use.
+    /// Applies an operation if its recorded outcome is possible in `state`. Otherwise `state` is left
+    /// unspecified.
     fn apply(&self, state: &mut Self::State, operation: &Self::Operation) -> Next;
 
-    /// The state after an operation, if it can stand here.
+    /// Returns the state after an operation, if its recorded outcome is possible in `state`.
     fn after(&self, state: &Self::State, operation: &Self::Operation) -> Option<Self::State> {
         let mut after = state.clone();
         (self.apply(&mut after, operation) != Next::Impossible).then_some(after)
@@ -28,15 +28,15 @@ pub trait Model {
 /// The effect of an operation on a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// It would have another outcome.
+    /// The operation would have had a different outcome.
     Impossible,
-    /// It has this outcome, and changes nothing.
+    /// The operation has its recorded outcome and changes nothing.
     Same,
     Changed,
 }
 
 impl Next {
-    /// Of what changes nothing.
+    /// The result for an operation that changes nothing.
     #[must_use]
     pub fn same_if(has_this_outcome: bool) -> Self {
         match has_this_outcome {
@@ -46,7 +46,7 @@ impl Next {
     }
 }
 
-/// From when to when an operation may take effect.
+/// The period in which an operation may take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
     pub call: u64,
@@ -69,7 +69,7 @@ impl Interval {
     }
 }
 
-/// Where an operation is said to stand.
+/// The position that an operation claims in the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claim {
     pub zxid: i64,
@@ -84,14 +84,14 @@ impl Claim {
     }
 }
 
-/// An operation to find a place for, and what is known of it.
+/// An operation to be placed in the order, with what is known about it.
 #[derive(Clone, Debug)]
 pub struct Candidate<O> {
     pub operation: O,
     pub interval: Interval,
-    /// Nothing is proved by it.
+    /// A hint, which is not trusted.
     pub claim: Option<Claim>,
-    /// If it was not answered: reads that have shown what it did.
+    /// For an unanswered operation, the reads that observed its effect.
     pub shown: Vec<O>,
 }
 
@@ -114,19 +114,19 @@ impl<O> Candidate<O> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Linearizable,
-    /// There is no order. `stuck` is the operation at which the longest attempt ended.
+    /// No valid order exists. `stuck` is the operation at which the longest attempt ended.
     Not {
         stuck: Option<usize>,
     },
-    /// The search was given up.
+    /// The search reached its step limit.
     Undecided,
 }
 
-/// A call or a return: when, whether it is the return, and of which operation. At one moment calls come
-/// first, as what touches may overlap.
+/// A call or a return: its time, whether it is a return, and the operation's index. Calls sort first at
+/// equal times, so intervals that touch count as overlapping.
 type Entry = (u64, bool, usize);
 
-/// Looks for an order. `steps_max` bounds the work.
+/// Searches for a linearization in at most `steps_max` steps.
 pub fn search<M: Model>(
     model: &M,
     candidates: &[Candidate<M::Operation>],
@@ -138,14 +138,16 @@ pub fn search<M: Model>(
         let mut rest = timeline.range((Bound::Excluded(entry), Bound::Unbounded));
         rest.next().copied()
     };
-    // Of all that has no place yet.
+    // The calls and returns of all unplaced operations.
     let mut timeline: BTreeSet<Entry> = (0..candidates.len()).filter_map(back_of).collect();
     let mut left = timeline.len();
     timeline.extend((0..candidates.len()).map(call_of));
     let mut state = model.initial();
-    // With the state before each; `None`: it did not change, so nothing else need be tried there.
+    // Each placed operation with its preceding state. `None` means no change, so there is no need to branch
+    // there.
     let mut placed: Vec<(usize, Option<M::State>)> = Vec::new();
-    // Which operations have been placed, as a sum of random words, with one for the state they made.
+    // Visited configurations: the XOR of the placed operations' hashes, and the hash of the resulting
+    // state.
     let mut tried: HashSet<(u128, u128)> = HashSet::new();
     let mut sum: u128 = 0;
     let mut steps = 0;
@@ -153,7 +155,7 @@ pub fn search<M: Model>(
     let mut at = timeline.first().copied();
     while left > 0 {
         let Some(call @ (_, false, index)) = at else {
-            // An operation has returned that has no place yet: something before it was wrong.
+            // An unplaced operation has returned, so an earlier choice was wrong. Backtrack.
             if let Some((.., index)) = at
                 && placed.len() >= longest.0
             {
@@ -183,7 +185,7 @@ pub fn search<M: Model>(
         let next = model.apply(&mut after, &candidates[index].operation);
         let is_placed = match next {
             Next::Impossible => false,
-            // Without need and without effect: it may as well never be done.
+            // An unanswered operation without effect need not be placed.
             Next::Same => back_of(index).is_some(),
             Next::Changed => tried.insert((sum ^ word(&index), word(&after))),
         };
@@ -204,7 +206,7 @@ pub fn search<M: Model>(
     Verdict::Linearizable
 }
 
-/// A random word for each value, so long that no two will ever have the same.
+/// A 128-bit hash, wide enough that collisions are negligible.
 pub(super) fn word(value: &impl Hash) -> u128 {
     let half = |which: u8| {
         let mut hasher = DefaultHasher::new();

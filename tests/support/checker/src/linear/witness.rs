@@ -1,26 +1,27 @@
-//! A short way to the same proof: the order that the answers claim, tried as one attempt.
+//! A fast path for the linearizability check, which tries the order that the responses claim.
 //!
-//! Every answer names a zxid, and the log has one for what was not answered. Whether the operations can
-//! stand in that order is checked as in the [search](super::search): it may be any order at all, and
-//! nothing is proved by who proposed it. If they cannot, that proves nothing either, and the search begins.
+//! Every response carries a zxid, and the log supplies one for unanswered operations. The resulting order
+//! is not trusted: it is validated by the same rules as in the [search](super::search). If it is invalid,
+//! that proves nothing, and the full search runs.
 
 use std::collections::HashSet;
 
 use super::search::{Candidate, Model, Next, word};
 
-/// How many states are looked at to fill all gaps. A connection that is lost may leave a few writes behind,
-/// and a power cut many: with more of them it is for the search.
+/// The most states that are examined to fill all gaps. A lost connection may leave a few unanswered writes,
+/// and a power cut many. Larger cases are left to the search.
 const STATES_MAX: usize = 100_000;
 
-/// How many ways to fill a gap are tried.
+/// The most alternatives that are tried for one gap.
 const WAYS_MAX: usize = 16;
 
-/// Which of them it was often shows only in later answers. So many are looked at.
+/// How many later operations are examined to rank the alternatives, since often only later responses reveal
+/// the right one.
 const LOOK_AHEAD: usize = 32;
 
 /// Whether the claimed order explains all operations, each within its interval.
 pub(super) fn explains<M: Model>(model: &M, candidates: &[Candidate<M::Operation>]) -> bool {
-    // What may never have been done is, when an answer cannot be explained without.
+    // An operation that may never have been applied is placed only when a response requires it.
     let (waiting, mut order): (Vec<usize>, Vec<usize>) =
         (0..candidates.len()).partition(|index| candidates[*index].claim.is_none());
     let back = |index: &usize| candidates[*index].interval.back;
@@ -39,7 +40,7 @@ pub(super) fn explains<M: Model>(model: &M, candidates: &[Candidate<M::Operation
         latest,
         states_left: STATES_MAX,
     };
-    // What could be tried instead, the latest choice first.
+    // A backtracking stack of alternatives, with the latest choice on top.
     let mut ways = vec![Way {
         at: 0,
         state: model.initial(),
@@ -53,7 +54,7 @@ pub(super) fn explains<M: Model>(model: &M, candidates: &[Candidate<M::Operation
             };
             if !way.waiting.is_empty() && !witness.fits(&way.state, *index) {
                 let mut filled = witness.fill(&way);
-                // The best is the last one, and goes on at once.
+                // Continue with the best alternative, which is last.
                 if let Some(best) = filled.pop() {
                     ways.extend(filled);
                     way = best;
@@ -70,26 +71,26 @@ pub(super) fn explains<M: Model>(model: &M, candidates: &[Candidate<M::Operation
 struct Witness<'a, M: Model> {
     model: &'a M,
     candidates: &'a [Candidate<M::Operation>],
-    /// As it is claimed.
+    /// Candidate indices in the claimed order.
     order: Vec<usize>,
-    /// For each place in the order: by when all that stands from there on has returned at the earliest.
+    /// For each position in the order, the earliest return time of any operation from there on.
     latest: Vec<u64>,
     states_left: usize,
 }
 
-/// The order, as far as it explains the answers.
+/// A prefix of the order that explains the responses so far.
 #[derive(Clone)]
 struct Way<S> {
-    /// How much of what was claimed is done.
+    /// How many claimed operations have been placed.
     at: usize,
     state: S,
-    /// The earliest moment that is left for what comes next.
+    /// The earliest time at which the next operation can take effect.
     now: u64,
     waiting: Vec<usize>,
 }
 
 impl<M: Model> Witness<'_, M> {
-    /// Does what comes next; `false` if it cannot stand here.
+    /// Places the next claimed operation. Returns false if it cannot take effect here.
     fn go_on(&self, way: &mut Way<M::State>) -> bool {
         let Candidate {
             operation,
@@ -102,14 +103,14 @@ impl<M: Model> Witness<'_, M> {
             return way.now <= back
                 && self.model.apply(&mut way.state, operation) != Next::Impossible;
         }
-        // Where it cannot stand, it was never done.
+        // An unanswered operation that cannot take effect here was never applied.
         if let Some(after) = self.model.after(&way.state, operation) {
             way.state = after;
         }
         true
     }
 
-    /// Whether an operation may stand here, as far as anybody was told what came of it.
+    /// Whether an operation can take effect here, given all that clients observed of its outcome.
     fn fits(&self, state: &M::State, index: usize) -> bool {
         let candidate = &self.candidates[index];
         let mut after = state.clone();
@@ -124,7 +125,7 @@ impl<M: Model> Witness<'_, M> {
         }
     }
 
-    /// How many operations in a row fit from a place in the order on, of those that are looked at.
+    /// How many consecutive operations fit from position `at`, up to `LOOK_AHEAD`.
     fn run(&self, state: &M::State, at: usize) -> usize {
         let mut state = state.clone();
         let fits = |index: &&usize| {
@@ -141,10 +142,10 @@ impl<M: Model> Witness<'_, M> {
         ahead.take_while(fits).count()
     }
 
-    /// What was done so far does not explain what comes next: ways to go on after as few as possible of those
-    /// that wait. The ways that explain most are last.
+    /// Fills a gap where the prefix cannot explain the next operation, by placing as few waiting operations
+    /// as possible. Returns the alternatives, with those that explain the most last.
     fn fill(&mut self, way: &Way<M::State>) -> Vec<Way<M::State>> {
-        // Which of two writes was done hardly ever matters if they leave the same.
+        // If two writes lead to the same state, it rarely matters which one was applied.
         let mut seen = HashSet::from([word(&way.state)]);
         let mut ways = vec![way.clone()];
         while !ways.is_empty() {
@@ -153,7 +154,7 @@ impl<M: Model> Witness<'_, M> {
             for way in ways {
                 for (nth, index) in way.waiting.iter().enumerate() {
                     let candidate = &self.candidates[*index];
-                    // Whatever is put here was asked for by then.
+                    // An operation placed here must be invoked before any later one returns.
                     let call = candidate.interval.call;
                     if call > self.latest[way.at] || self.states_left == 0 {
                         continue;
@@ -218,17 +219,17 @@ mod tests {
     }
 
     #[test]
-    fn an_order_is_taken_only_if_it_gives_the_answers_in_time() {
+    fn claimed_order_must_match_responses_and_intervals() {
         let steps = [Ask::Write(1), Ask::Write(2), Ask::Read(1)];
         let all_at_once = [Interval::closed(0, 9); 3];
         let claims = [claim(1, false), claim(2, false), claim(1, true)];
         assert!(explains(&steps, &all_at_once, &claims));
 
-        // The read would have to see what it did not.
+        // In this order the read would have returned a different value.
         let late = [claim(1, false), claim(2, false), claim(2, true)];
         assert!(!explains(&steps, &all_at_once, &late));
 
-        // It was asked for when the second write had been answered.
+        // The read was invoked after the second write had returned.
         let apart = [
             Interval::closed(0, 1),
             Interval::closed(2, 3),
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_need_not_be_done_may_have_no_place() {
+    fn only_unanswered_operations_may_lack_a_claim() {
         let steps = [Ask::Write(1), Ask::Read(0)];
         let claims = [None, claim(1, true)];
         let open = [Interval::open(0), Interval::closed(1, 2)];
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_answered_is_done_where_an_answer_shows_it_and_not_before_it_was_asked_for() {
+    fn unanswered_write_is_placed_where_observed_but_not_before_its_invocation() {
         let steps = [Ask::Write(1), Ask::Read(0), Ask::Read(1)];
         let claims = [None, claim(1, true), claim(1, true)];
         let asked_for_at = |call| {
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn of_those_that_would_explain_an_answer_the_one_is_done_that_explains_the_next_as_well() {
+    fn gap_is_filled_with_the_write_that_also_explains_later_responses() {
         let steps = [Ask::Add(1), Ask::Add(3), Ask::ReadParity(1), Ask::Read(3)];
         let intervals = [
             Interval::open(0),
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_in_front_of_an_unanswered_write_is_found_by_what_was_shown_of_it() {
+    fn gap_before_an_unanswered_write_is_filled_from_reads_that_observed_it() {
         let steps = [Ask::Add(1), Ask::Double, Ask::Read(2)];
         let intervals = [Interval::open(0), Interval::open(0), Interval::closed(1, 2)];
         let claims = [None, claim(1, false), claim(2, true)];

@@ -1,8 +1,7 @@
-//! The servers' state against the checker's replay of the same log, on random commands.
+//! Compares the server's state machine with the checker's replay of the same log, on random commands.
 //!
-//! After every command the two agree on the reply, the changes, what became of the session, and everything
-//! that can be read. A second state, never reloaded, agrees with the first to the last byte of its
-//! snapshot.
+//! After every command, the two must agree on the reply, the changes, the effect on the session and all
+//! readable state. A second state machine, which is never reloaded, must produce a byte-identical snapshot.
 
 mod steps;
 
@@ -25,7 +24,7 @@ const PASSWORD: [u8; 16] = [7; 16];
 /// One client, as its server sees it.
 #[derive(Clone, Default)]
 struct Client {
-    /// Kept when the session ends, to see its writes refused.
+    /// Kept after the session ends, to check that its writes are rejected.
     session: Option<SessionId>,
     connection: Connection,
     old: Connection,
@@ -36,7 +35,7 @@ struct Client {
 #[derive(Default)]
 struct World {
     state: State,
-    /// Fed alike, and never loaded from a snapshot.
+    /// Applies the same commands, but is never loaded from a snapshot.
     twin: State,
     replay: Replay,
     clients: [Client; CLIENTS],
@@ -126,11 +125,11 @@ impl World {
         };
         let is_alive = self.replay.sessions.contains_key(&session.get());
         let applied = self.apply(Connection::default(), 0, action);
-        // It ends, or is spared.
+        // A live session is either ended or spared, and both produce an event.
         assert_eq!(applied.session.is_some(), is_alive);
     }
 
-    /// The next command of a client's connection.
+    /// Applies the next command on a client's connection.
     fn with_session(&mut self, i: usize, action: impl FnOnce(SessionId) -> Action) {
         let client = &mut self.clients[i];
         if let Some(session) = client.session {
@@ -140,7 +139,8 @@ impl World {
         }
     }
 
-    /// From the connection before; and from this one after a gap, and once more.
+    /// Sends writes that must have no effect: from the previous connection, after a sequence gap, and as a
+    /// duplicate.
     fn late(&mut self, i: usize, write: &Write) {
         let client = self.clients[i].clone();
         let Some(session) = client.session else {
@@ -166,7 +166,7 @@ impl World {
         listed.sort_unstable();
         let due: Vec<&str> = tree.changes.iter().map(|change| &*change.path).collect();
         assert_eq!(listed, due);
-        // What is not due stays, whoever asks.
+        // Znodes that are not due must survive even if the command lists them.
         paths.extend(["/a", "/b", "/a/a", "/a/b", "/nop"].map(str::to_owned));
         let action = Action::Reap {
             paths,
@@ -175,7 +175,7 @@ impl World {
         self.apply(Connection::default(), 0, action);
     }
 
-    /// Also keeps a view, which must not change any more.
+    /// Reloads the state from a snapshot, and keeps a view to check later that it has not changed.
     fn reload(&mut self) {
         let view = self.state.view();
         let written = written(&view);
@@ -194,7 +194,7 @@ impl World {
         }
     }
 
-    /// Has all three apply it, and compares what they say.
+    /// Applies a command to both states and the replay, and compares the results.
     fn apply(&mut self, connection: Connection, sequence: u64, action: Action) -> Applied {
         self.zxid += 1;
         let command = Command {
@@ -226,7 +226,7 @@ impl World {
         applied
     }
 
-    /// Everything that can be read.
+    /// Compares all readable state with the replay.
     fn compare(&self) {
         let (state, tree) = (&self.state, &self.replay.tree);
         assert_eq!(state.audit(1), []);
@@ -285,7 +285,7 @@ impl World {
     }
 }
 
-/// What the state did, in the checker's words.
+/// Converts the state machine's result to the checker's `Effect`.
 fn effect_of(applied: &Applied, entry: &LogEntry) -> Effect {
     match (&applied.reply, &applied.session) {
         (Reply::Void, None) => Effect::Void,
@@ -346,7 +346,7 @@ fn effect_of(applied: &Applied, entry: &LogEntry) -> Effect {
     }
 }
 
-/// Whether the state did what the replay makes of an entry.
+/// Asserts that the state machine's effect for an entry matches the replay's.
 fn compare_effects(seen: &Effect, expected: &Effect, entry: &LogEntry) {
     let (Effect::Written(answer), Effect::Written(Err(error))) = (seen, expected) else {
         return assert_eq!(seen, expected);
@@ -356,9 +356,9 @@ fn compare_effects(seen: &Effect, expected: &Effect, entry: &LogEntry) {
         _ => false,
     };
     match (answer, error) {
-        // What the request alone decides comes first.
+        // Validation of the request takes precedence over the session check.
         (Err(ErrorCode::BadArguments), ErrorCode::SessionExpired) => {}
-        // Flags that mean nothing: the golden scripts have the codes.
+        // Invalid flags. The golden scripts check the exact codes.
         (Err(_), ErrorCode::MarshallingError) if is_nonsense => {}
         (Ok(history::Reply::Results(results)), ErrorCode::MarshallingError) if is_nonsense => {
             let is_failed = |result: &PartResult| matches!(result, PartResult::Failed(_));
@@ -368,7 +368,7 @@ fn compare_effects(seen: &Effect, expected: &Effect, entry: &LogEntry) {
     }
 }
 
-/// A change in the checker's words.
+/// Converts a change to the checker's type.
 fn seen(change: &Change) -> tree::Change {
     tree::Change {
         kind: match change.kind {
@@ -378,7 +378,7 @@ fn seen(change: &Change) -> tree::Change {
         },
         path: Arc::clone(&change.path),
         parent_acl: match change.kind {
-            // Nobody uses it.
+            // Unused for data changes.
             ChangeKind::DataChanged => None,
             _ => unless_open(&change.parent_acl),
         },
@@ -398,7 +398,7 @@ fn action(session: SessionId, i: usize, write: Write) -> Action {
     }
 }
 
-/// The first client has proved nothing, the others somebody each.
+/// The first client is unauthenticated. Each of the others has its own digest identity.
 fn identities(i: usize) -> Arc<[Id]> {
     match i {
         0 => Arc::new([]),
@@ -416,7 +416,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_state_does_what_the_model_does(steps in steps()) {
+    fn state_machine_matches_the_checker_model(steps in steps()) {
         let mut world = World { now: 1000, ..World::default() };
         (0..CLIENTS).for_each(|i| world.open(i));
         for step in steps {
