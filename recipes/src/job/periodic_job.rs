@@ -1,8 +1,9 @@
-//! A job that is done once for each period, on whichever of several processes.
+//! A job that runs once per period, on any one of several processes.
 //!
-//! Its znode has the record, [`JobStatus`]; the child `lock` is a [`Mutex`](crate::Mutex). Whoever finds in
-//! the record that something is to be done stands in line for the lock, and looks again when it has it. Each write
-//! of the record is a transaction that only the holder of the lock can make.
+//! The job's znode holds its record, [`JobStatus`], and the child `lock` is a
+//! [`Mutex`](crate::Mutex). A process that finds work due queues for the lock, and reads the record
+//! again once it holds the lock. Every record write is a transaction that only the lock holder can
+//! commit.
 
 use std::time::{Duration, SystemTime};
 
@@ -24,13 +25,13 @@ use crate::shared::retry::Retry;
 use crate::shared::waiting;
 use crate::{Error, Guard, Lease, OnSessionLoss};
 
-/// The child that is the lock.
+/// The name of the child znode that serves as the lock.
 const LOCK: &str = "lock";
-/// Attempts at a period, once another is due.
+/// Default number of attempts before a period is abandoned for a later one that is due.
 const ATTEMPTS: u32 = 10;
-/// Between a failure and the next attempt.
+/// Default delay between a failure and the next attempt.
 const PAUSE: Duration = Duration::from_secs(30);
-/// How often a runner without work looks at the record and at the clock, which may have been set.
+/// How often an idle runner polls the record and the wall clock, which may have been adjusted.
 const LOOK: Duration = Duration::from_secs(60);
 
 /// A distributed cron job: runs once per period, on one of the processes that register it. Cheap to
@@ -96,7 +97,7 @@ const LOOK: Duration = Duration::from_secs(60);
 #[doc(alias("CronJob", "Scheduler", "ShedLock", "SchedulerLock", "cron"))]
 #[derive(Clone, Debug)]
 pub struct PeriodicJob {
-    /// Those of the lock.
+    /// The lock's options.
     options: Options,
     path: String,
     attempts: u32,
@@ -110,11 +111,11 @@ trait Due: Fn(Option<&JobStatus>) -> Result<Option<Period>, Error> {}
 
 impl<F: Fn(Option<&JobStatus>) -> Result<Option<Period>, Error>> Due for F {}
 
-/// What became of an attempt.
+/// The outcome of an attempt.
 enum Turn {
     /// There was nothing to do.
     Nothing,
-    /// The work has returned; the period, if it is done.
+    /// The attempt has ended. Contains the period's name if the period was completed.
     Ran(Option<String>),
 }
 
@@ -189,7 +190,7 @@ impl PeriodicJob {
     {
         let calendar = Calendar::following(every)?;
         let clock = self.options.client().clock();
-        // Until the next period, when `due` was last called.
+        // Time until the next period, as of the last call to `due`.
         let left = Mutex::new(LOOK);
         let due = |last: Option<&JobStatus>| {
             let now = calendar.period(&self.path, last, clock.wall())?;
@@ -309,7 +310,8 @@ impl PeriodicJob {
         }
     }
 
-    /// Returns when nothing is to be done; the last period that was done here, if one was.
+    /// Runs attempts until no work is due. Returns the last period that this call completed, if
+    /// any.
     async fn settle<F, W, E>(&self, due: &impl Due, work: &mut F) -> Result<Option<String>, Error>
     where
         F: FnMut(JobRun) -> W,
@@ -434,14 +436,14 @@ impl PeriodicJob {
             attempt = run.attempt(),
             "job started"
         );
-        // As text at once: not every error can be sent to another thread.
+        // Convert the error to a string immediately, because it may not be `Send`.
         let done = work(run.clone()).await.map_err(|error| error.to_string());
         let is_done = done.is_ok();
         run.conclude(done).await?;
         Ok(Turn::Ran(is_done.then_some(period)))
     }
 
-    /// The last run, and the version of the record.
+    /// Returns the latest run and the record's version, creating the znode if it is missing.
     async fn read(&self) -> Result<(Option<JobStatus>, i32), Error> {
         let client = self.options.client();
         loop {

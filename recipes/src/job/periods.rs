@@ -1,4 +1,4 @@
-//! Periods: which there is now, what it is called, and which of two is the later. No clock, no I/O.
+//! Computes, names and orders the periods of a schedule. Uses no clock or I/O.
 
 use std::cmp::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::Error;
 
 const DAY_SECONDS: u64 = 24 * 60 * 60;
-/// The last second that RFC 3339 can write.
+/// The last Unix timestamp that RFC 3339 can represent.
 const LAST_SECOND: u64 = 253_402_300_799;
 
 /// A schedule of fixed-length periods, counted from 1970-01-01 00:00:00 UTC (a Thursday).
@@ -83,11 +83,11 @@ impl Every {
             .filter(|_| is_whole)
     }
 
-    /// The period that there is now.
+    /// Returns the period that contains `now`.
     pub(crate) fn at(self, now: SystemTime) -> Period {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let (length, offset) = (self.length.as_secs().max(1), self.offset.as_secs());
-        // Before the first one there is the first one.
+        // Times before the first period map to the first period.
         let count = now.as_secs().saturating_sub(offset) / length;
         let begin = Duration::from_secs(count.saturating_mul(length).saturating_add(offset));
         let written = UNIX_EPOCH + begin.min(Duration::from_secs(LAST_SECOND));
@@ -104,14 +104,14 @@ impl Every {
     }
 }
 
-/// A period, as seen at some time in it.
+/// A period, as seen from an instant within it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Period {
     /// The name, by which periods are ordered.
     pub name: String,
-    /// How long ago it has begun.
+    /// The time since the period began.
     pub(crate) since: Duration,
-    /// Until the next one.
+    /// The time until the next period begins.
     pub left: Duration,
     /// The time zone in which the period is counted, or `None` for fixed periods in UTC.
     pub zone: Option<String>,
@@ -132,8 +132,8 @@ impl Period {
     }
 }
 
-/// Which of two periods is the later, by their names: as text, but numbers in it by their value, so
-/// that `2026-W9` comes before `2026-W10`, and is the same as `2026-W09`.
+/// Orders two period names as text, comparing embedded numbers by value: `2026-W9` sorts before
+/// `2026-W10` and equals `2026-W09`.
 pub(crate) fn compare(one: &str, other: &str) -> Ordering {
     let (mut one, mut other) = (one.as_bytes(), other.as_bytes());
     loop {
@@ -157,7 +157,7 @@ pub(crate) fn compare(one: &str, other: &str) -> Ordering {
     }
 }
 
-/// The digits in front, without zeros before them, and what follows.
+/// Splits `text` into its leading digits, without leading zeros, and the remainder.
 fn number(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (digits, rest) = text.split_at(count);
@@ -174,7 +174,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn a_period_is_the_last_that_has_begun() {
+    fn at_returns_the_most_recently_started_period() {
         let nightly = Every::new(24 * HOUR).offset(2 * HOUR);
         let weekly = Every::new(7 * 24 * HOUR).offset(4 * 24 * HOUR);
         let hourly = Every::new(HOUR).offset(HOUR / 12);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_cannot_be_named_are_refused() {
+    fn check_rejects_invalid_lengths_and_offsets() {
         assert!(Every::new(HOUR).offset(HOUR / 2).check().is_ok());
         for (bad, named) in [
             (Every::new(Duration::ZERO), "length 0ns"),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_in_the_order_of_their_numbers() {
+    fn compare_orders_embedded_numbers_by_value() {
         let names = [
             "",
             "2026-12-9",
@@ -231,7 +231,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_order_of_names_is_one(a in "[0-2a-]{0,6}", b in "[0-2a-]{0,6}", c in "[0-2a-]{0,6}") {
+        fn compare_is_a_total_order(a in "[0-2a-]{0,6}", b in "[0-2a-]{0,6}", c in "[0-2a-]{0,6}") {
             prop_assert_eq!(compare(&a, &b), compare(&b, &a).reverse());
             if compare(&a, &b).is_le() && compare(&b, &c).is_le() {
                 prop_assert!(compare(&a, &c).is_le());
@@ -253,7 +253,7 @@ mod tests {
         }
 
         #[test]
-        fn any_clock_has_a_period(seconds in any::<u32>(), length in any::<u64>(), offset in any::<u64>()) {
+        fn at_never_panics(seconds in any::<u32>(), length in any::<u64>(), offset in any::<u64>()) {
             let every = Every::new(Duration::from_secs(length)).offset(Duration::from_secs(offset));
             every.at(UNIX_EPOCH + Duration::from_secs(u64::from(seconds) * 1_000));
         }

@@ -1,4 +1,4 @@
-//! The record of a periodic job, in its znode, and what follows from it. No clock, no I/O.
+//! A periodic job's stored record and the decisions derived from it. Uses no clock or I/O.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,7 +9,7 @@ use crate::job::periods::{Period, compare};
 use crate::shared::directory::{Kind, refuse_others};
 use crate::{Error, Lease};
 
-/// What is kept of a failure's text.
+/// Maximum number of characters stored from a failure's message.
 const ERROR_CHARS_MAX: usize = 1_000;
 
 /// The status of a periodic job's latest run. It is stored as JSON in the job's znode, where any
@@ -47,7 +47,7 @@ pub struct JobStatus {
     /// See [`Marked::local_period`].
     #[serde(skip)]
     utc_period: Option<String>,
-    /// As the work has saved it.
+    /// The progress last saved by the work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<Value>,
 }
@@ -81,7 +81,7 @@ pub enum JobState {
     Done,
 }
 
-/// A record as it is written, with the recipe's mark.
+/// The serialized form of a record, which includes the recipe marker.
 #[derive(Serialize)]
 struct Marked<'a> {
     recipe: Kind,
@@ -139,7 +139,7 @@ impl JobStatus {
         })
     }
 
-    /// The record of a run that begins. One that goes on with a period has its progress.
+    /// Builds the record for a new run. A run that resumes a period inherits its saved progress.
     pub(crate) fn begin(
         last: Option<Self>,
         period: &Period,
@@ -178,7 +178,8 @@ impl JobStatus {
         }
     }
 
-    /// Notes how the run has ended. An error of one that was told to stop is no failure.
+    /// Records how the run ended. If the work was signalled to stop (`was_told`), an error does not
+    /// count as a failure.
     pub(crate) fn end(&mut self, error: Option<&String>, was_told: bool, took: Duration) {
         self.seconds = Some((took.as_secs_f64() * 1_000.0).round() / 1_000.0);
         let Some(error) = error else {
@@ -206,13 +207,13 @@ impl JobStatus {
         order.is_lt() || order.is_eq() && self.state == JobState::Done
     }
 
-    /// Whether it is left unfinished for a later period.
+    /// Returns true if starting `period` would abandon this run's unfinished period.
     pub(crate) fn is_given_up_for(&self, period: &str) -> bool {
         self.state != JobState::Done && compare(period, &self.period).is_gt()
     }
 
-    /// What is left of the pause after a failure, at this time. Clocks that differ make it shorter, never
-    /// longer than it is.
+    /// Returns the retry delay that remains at `now` after a failure. The result never exceeds
+    /// `pause`, even with clock skew.
     pub(crate) fn pause_left(&self, pause: Duration, now: SystemTime) -> Duration {
         if self.state != JobState::Failed {
             return Duration::ZERO;
@@ -223,8 +224,8 @@ impl JobStatus {
     }
 }
 
-/// The period to run now: what has begun is finished first, unless it was tried `attempts` times and another
-/// is `due`. `None` if all is done.
+/// Returns the period to run now, or `None` if there is no work. An unfinished period comes first,
+/// unless it has been tried `attempts` times and a later one is `due`.
 pub(crate) fn next<'a>(
     last: Option<&'a JobStatus>,
     due: Option<&'a str>,
@@ -241,7 +242,7 @@ pub(crate) fn next<'a>(
     }
 }
 
-/// Times as people read them.
+/// Serializes times as human-readable RFC 3339 strings.
 mod rfc3339 {
     use std::time::SystemTime;
 
@@ -250,7 +251,7 @@ mod rfc3339 {
     pub(super) fn serialize<S: Serializer>(time: &SystemTime, to: S) -> Result<S::Ok, S::Error> {
         use std::fmt::Write;
         let mut text = String::new();
-        // It fails on times before 1970 and after 9999.
+        // Formatting fails for times after 9999, and panics for times before 1970.
         write!(text, "{}", humantime::format_rfc3339_millis(*time)).map_err(ser::Error::custom)?;
         to.serialize_str(&text)
     }
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_begun_is_finished_first_and_what_is_done_is_not_run_again() {
+    fn next_resumes_unfinished_periods_and_never_repeats_completed_ones() {
         use JobState::{Done, Failed, Running, Stopped};
         let none: Option<&str> = None;
         assert_eq!(next(None, Some("2"), 3), Some("2"));
@@ -299,7 +300,7 @@ mod tests {
             (Stopped, 0, Some("3"), Some("2")),
             (Failed, 1, None, Some("2")),
             (Failed, 2, Some("3"), Some("2")),
-            // Tried often enough: given up for another, never for nothing.
+            // With its attempts exhausted, a period is abandoned only if a later one is due.
             (Failed, 3, Some("3"), Some("3")),
             (Running, 3, Some("3"), Some("3")),
             (Failed, 3, Some("2"), Some("2")),
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_is_after_a_failure_and_never_longer_than_it_is() {
+    fn retry_delay_applies_only_after_failure_and_is_capped() {
         let (pause, ended) = (Duration::from_secs(30), 1_010);
         for (now, left) in [(ended, 30), (ended + 20, 10), (ended + 40, 0), (0, 30)] {
             let now = UNIX_EPOCH + Duration::from_secs(now);
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_with_a_zone_is_read_by_its_local_period_and_written_unchanged() {
+    fn zoned_sample_uses_its_local_period_and_round_trips() {
         let sample = include_bytes!("samples/record-with-zone.json");
         let status = JobStatus::parse("/job", sample).unwrap().unwrap();
         assert_eq!(status.zone.as_deref(), Some("America/New_York"));
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_read_as_it_was_written_and_a_mark_alone_is_none() {
+    fn parse_handles_encoded_unused_and_malformed_records() {
         let mut written = status("2026-12-22", JobState::Failed, 2);
         written.end(
             Some(&"ü".repeat(2_000)),

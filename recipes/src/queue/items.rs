@@ -1,9 +1,9 @@
-//! Items in a directory that are put, locked, and taken: shared by all queues.
+//! Putting, locking and taking the items in a directory. All queue recipes share this code.
 //!
-//! An item is a child of the directory. Its owner, while at work on it, keeps two ephemeral
-//! children in it: `taken`, of which there can be only one, and one with a name of the owner's own.
-//! An item that has children cannot be deleted, so no other client can take it, not even with a
-//! library that does not know this; and when the owner's session ends, it is free again.
+//! An item is a child of the directory. A consumer locks it by creating two ephemeral children in
+//! it: `taken`, which only one consumer can create, and one with a unique name. A znode with
+//! children cannot be deleted, so no other client can take a locked item, even with a library that
+//! does not know this scheme. The item is unlocked when the consumer's session ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,17 +27,17 @@ use crate::shared::waiting::{self, Backoff};
 
 /// The child that locks an item.
 const TAKEN: &str = "taken";
-/// Attempts at a step while answers are lost.
+/// Maximum attempts at an operation that conflicts or whose responses are lost.
 const ATTEMPTS: u32 = 16;
-/// Items that are read in one request.
+/// Maximum number of items read in one request.
 const BATCH: usize = 64;
 /// The pause between attempts in the background.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The wall clock, which all machines are to agree on.
+/// The wall clock, which must be synchronized across machines.
 pub(crate) type Clock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
-/// The directory, as one handle sees it.
+/// One handle's view of the queue's directory.
 #[derive(Clone)]
 pub(crate) struct Items {
     pub(crate) client: Client,
@@ -64,7 +64,7 @@ impl std::fmt::Debug for Items {
 /// The result of a read of the directory.
 enum Look {
     Locked(Item),
-    /// No free item; the next one is due after this time.
+    /// No item is available. Contains the time until the next delayed item is due, if any.
     Nothing(Option<Duration>),
 }
 
@@ -94,7 +94,7 @@ impl Items {
         Ok(())
     }
 
-    /// The items in their order; empty if there is no directory.
+    /// Returns the items in queue order, or none if the directory does not exist.
     async fn entries(&self) -> Result<Vec<Entry>, Error> {
         let names = match waiting::read(&self.client, || self.client.children(&self.path)).await {
             Ok((names, _)) => names,
@@ -129,7 +129,7 @@ impl Items {
         Ok(self.entries().await?.len())
     }
 
-    /// Puts items, all of one rank, all or none; `false` if there is no room for them.
+    /// Atomically enqueues `items` with one rank. Returns false if they would exceed the bound.
     pub(crate) async fn put(&self, rank: u64, items: &[Bytes]) -> Result<bool, Error> {
         self.put_as(&self.style.prefix(rank), items).await
     }
@@ -146,7 +146,8 @@ impl Items {
             let session = self.client.session();
             mark.next(session);
             let mut steps = self.client.transaction();
-            // With a bound, each change of the count by a put is a change of the directory's version.
+            // In a bounded queue, every put increments the directory's version, so concurrent puts
+            // conflict instead of exceeding the bound.
             if let Some(bound) = self.bound {
                 let (data, stat) = match self.client.get(&self.path).await {
                     Err(error) if error.is(Reason::NoNode) => {
@@ -179,7 +180,7 @@ impl Items {
                     continue;
                 }
                 if error.is(Reason::BadVersion) {
-                    // Those that put at the same time come one after the other.
+                    // Another put won the race. Back off so that concurrent puts take turns.
                     backoff.wait().await;
                     continue;
                 }
@@ -200,8 +201,8 @@ impl Items {
         })
     }
 
-    /// Puts back an item that was taken off the queue. Goes on if it is refused for now, in the
-    /// next session as well.
+    /// Enqueues an item again after it was taken. Retries transient failures, across sessions if
+    /// necessary.
     async fn put_again(&self, prefix: &str, item: Bytes) -> Result<(), Error> {
         let mut retry = Retry::new(&self.client);
         let items = [item];
@@ -220,7 +221,7 @@ impl Items {
         }
     }
 
-    /// Whether the last put was applied; `None` if that cannot be known.
+    /// Returns whether the last put was applied, or `None` if that cannot be determined.
     async fn was_put(
         &self,
         mark: &Mark,
@@ -231,13 +232,14 @@ impl Items {
         let is_same_session = session.is_some() && self.client.session() == session;
         match read {
             Ok((data, _)) => Ok(Some(mark.is_of_last_write(&data))),
-            // The mark would be there: it goes with its session, or with the directory and all items.
+            // An applied put leaves a mark, which disappears only with its session, or with the
+            // directory and all its items.
             Err(error) if error.is(Reason::NoNode) => Ok(is_same_session.then_some(false)),
             Err(error) => Err(error),
         }
     }
 
-    /// Waits for room.
+    /// Enqueues `items`, waiting for capacity if necessary.
     pub(crate) async fn put_when_there_is_room(
         &self,
         rank: u64,
@@ -254,19 +256,19 @@ impl Items {
             let read =
                 waiting::read(&self.client, || self.client.children(&self.path).watch()).await;
             let ((names, _), watcher) = match read {
-                // It is made again by the next attempt.
+                // The next attempt recreates the directory.
                 Err(error) if error.is(Reason::NoNode) => continue,
                 read => read?,
             };
             let count = names.iter().filter(|name| self.style.parse(name).is_some());
             if count.count() + items.len() > self.bound.unwrap_or(usize::MAX) {
-                // They are counted again, whatever the event.
+                // The items are counted again after any event.
                 watcher.changed().await.ok();
             }
         }
     }
 
-    /// The first item that is free, locked; `None` if there is none.
+    /// Locks and returns the first available item, if there is one.
     pub(crate) async fn try_lock(&self) -> Result<Option<Item>, Error> {
         Ok(match self.look().await? {
             Look::Locked(item) => Some(item),
@@ -274,9 +276,9 @@ impl Items {
         })
     }
 
-    /// Waits for an item that is free, and locks it.
+    /// Waits for an available item and locks it.
     pub(crate) async fn lock(&self) -> Result<Item, Error> {
-        // Most often there is one, and no watch is needed.
+        // Usually an item is available, and no watch is needed.
         if let Look::Locked(item) = self.look().await? {
             return Ok(item);
         }
@@ -293,17 +295,17 @@ impl Items {
                     told = self.told(&mut events) => told.is_err(),
                     () = sleep(due) => false,
                 };
-                // In the next session, or not at all: the next request tells.
+                // The watch has ended. The next request either runs in a new session or fails.
                 if is_over {
                     break;
                 }
-                // Events that came together need one look.
+                // One scan covers all pending events.
                 while events.try_next().is_some() {}
             }
         }
     }
 
-    /// Waits until something may have become free.
+    /// Waits until an item may have become available.
     async fn told(&self, events: &mut WatchStream) -> Result<(), quorate_client::watch::End> {
         loop {
             match events.next().await? {
@@ -323,7 +325,7 @@ impl Items {
                         return Ok(());
                     }
                 }
-                // Something was missed.
+                // Events may have been missed.
                 _ => return Ok(()),
             }
         }
@@ -342,7 +344,7 @@ impl Items {
         }
         let mut entries = &entries[..];
         let mut forbidden = None;
-        // Most often the first is free.
+        // The first item is usually available.
         if let Some((first, rest)) = entries.split_first() {
             if let Some(item) = self.lock_if_allowed(&first.name, &mut forbidden).await? {
                 return Ok(Look::Locked(item));
@@ -374,8 +376,8 @@ impl Items {
         forbidden.map_or(Ok(Look::Nothing(due_in)), Err)
     }
 
-    /// As `lock_one`. An item whose ACL refuses us must not keep us from those behind it: the
-    /// refusal counts only if there is no other.
+    /// Like `lock_one`, but stores an ACL error in `forbidden`. An inaccessible item must not block
+    /// those behind it, so the error is reported only if no other item is available.
     async fn lock_if_allowed(
         &self,
         name: &str,
@@ -390,7 +392,7 @@ impl Items {
         }
     }
 
-    /// `None` if another client has it, or it is gone.
+    /// Locks the item `name`. Returns `None` if it is already locked or no longer exists.
     async fn lock_one(&self, name: &str) -> Result<Option<Item>, Error> {
         let path = format!("{}/{name}", self.path);
         let mut retry = Retry::new(&self.client);
@@ -428,7 +430,7 @@ impl Items {
             {
                 return self.locked(path, held, None).await;
             }
-            // It was not made, or went with its session.
+            // The lock was never created, or was deleted with its session.
             held.is_armed = false;
             retry.pause_if_refused(&error).await;
         }
@@ -456,14 +458,14 @@ impl Items {
                     Err(error) => return Err(error.into()),
                 }
             }
-            // Somebody has deleted it with all that is in it.
+            // Another client has deleted the item recursively.
             Err(error) if error.is(Reason::NoNode) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
         Ok(Some(Item { path, data, held }))
     }
 
-    /// Locks an item, and takes it off the queue: it is the caller's, or still there.
+    /// Locks an item and dequeues it. The item is either returned or left in the queue.
     pub(crate) async fn take(&self) -> Result<Bytes, Error> {
         loop {
             let item = self.lock().await?;
@@ -478,7 +480,7 @@ impl Items {
         }
     }
 
-    /// As `take`; `None` if there is none that is free.
+    /// Like `take`, but returns `None` if no item is available.
     pub(crate) async fn try_take(&self) -> Result<Option<Bytes>, Error> {
         let mut forbidden = None;
         while let Some(item) = self.try_lock().await? {
@@ -494,8 +496,8 @@ impl Items {
         forbidden.map_or(Ok(None), Err)
     }
 
-    /// A task of its own finishes this: if the caller does not wait for the answer, the item is put
-    /// back, behind the others. `None`: the session has ended, and the item is free again.
+    /// Dequeues a locked item in a separate task, which puts it back behind the others if the
+    /// caller is cancelled. Returns `None` if the session has ended and so unlocked the item.
     async fn finish(&self, item: Item) -> Result<Option<Bytes>, Error> {
         let (sender, receiver) = oneshot::channel();
         let (items, unfinished) = (self.clone(), self.client.unfinished());
@@ -507,7 +509,7 @@ impl Items {
                 claim: Some((items, prefix, data, unfinished)),
                 runtime: Handle::current(),
             });
-            // If the caller has gone, the item is dropped here, and so put back.
+            // If the caller was cancelled, the item is dropped here, which puts it back.
             sender.send(answer).ok();
         });
         match receiver.await {
@@ -517,7 +519,7 @@ impl Items {
         }
     }
 
-    /// The items that are being worked on, with the identities of their owners.
+    /// Lists the locked items, with the identities of their consumers.
     pub(crate) async fn taken(&self) -> Result<Vec<Taken>, Error> {
         self.claim().await?;
         let entries = self.entries().await?;
@@ -543,9 +545,9 @@ impl Items {
     }
 }
 
-/// Whether an item's ACL has let us lock it, and neither take it nor give it back: it stays locked for as
-/// long as the session lives, and there may be others behind it. What the directory's ACL forbids, it
-/// forbids of all.
+/// Returns true if an item's ACL allowed us to lock it but not to take or unlock it. The item stays
+/// locked until the session ends, but those behind it may be available. A denial by the directory's
+/// ACL is different, because it applies to every item.
 fn is_stuck(error: &Error) -> bool {
     matches!(error, Error::Client(error)
         if error.is(Reason::NoAuth) && error.target().index() == Some(0))
@@ -558,7 +560,7 @@ async fn sleep(span: Option<Duration>) {
     }
 }
 
-/// Milliseconds since 1970; 0 before.
+/// Returns milliseconds since the Unix epoch, or 0 for earlier times.
 pub(crate) fn millis(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -574,9 +576,9 @@ pub struct Taken {
     pub by: String,
 }
 
-/// An item that was taken off the queue: put back if this is dropped before it was claimed.
+/// A dequeued item that is put back if it is dropped before being claimed.
 struct Unclaimed {
-    /// The client is not closed while the item is nowhere else.
+    /// `Unfinished` delays closing the client while the item exists only in memory.
     claim: Option<(Items, String, Bytes, Unfinished)>,
     runtime: Handle,
 }
@@ -590,9 +592,9 @@ impl Unclaimed {
 impl Drop for Unclaimed {
     fn drop(&mut self) {
         if let Some((mut items, prefix, data, unfinished)) = self.claim.take() {
-            // It had its place before.
+            // Ignore the bound, because the item was already admitted once.
             items.bound = None;
-            // It may be dropped outside of the runtime.
+            // The item may be dropped outside the runtime.
             let _runtime = self.runtime.enter();
             let process = items.client.process().clone();
             process.spawn(async move {
@@ -648,7 +650,7 @@ impl Item {
                 return Ok(());
             };
             if error.outcome() == Outcome::NotApplied {
-                // With the session went the lock.
+                // The lock ended with the session.
                 if error.is(Reason::NoNode) || matches!(error, ClientError::SessionExpired { .. }) {
                     let path = self.path.clone();
                     return Err(Error::ItemLost { path });
@@ -660,19 +662,19 @@ impl Item {
                 waiting::read(client, || client.sync(&self.path)).await?;
                 waiting::read(client, || client.read_many().get(&self.path).get(&held.own)).await
             };
-            // The first error says what is not known.
+            // Return the original error, which reports the unknown outcome.
             let Ok(read) = read.await else {
                 return Err(error.into());
             };
             let is_there = |at: usize| matches!(read.get(at), Some(Read::Data(..)));
             match (is_there(0), is_there(1)) {
-                // As before: once more.
+                // Nothing has changed, so retry.
                 (true, true) => retry.pause_if_refused(&error).await,
                 (true, false) => {
                     let path = self.path.clone();
                     return Err(Error::ItemLost { path });
                 }
-                // Only its owner can have deleted it, while the session lives.
+                // While the session lives, only the lock's owner can have deleted the item.
                 (false, _) if client.session() == held.session => {
                     self.held.is_armed = false;
                     return Ok(());
@@ -704,41 +706,41 @@ impl Item {
     }
 }
 
-/// The part of an item's path before the server's number.
+/// Returns an item's name without its sequence number.
 fn prefix_of(path: &str) -> &str {
     let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
     let head = name.trim_end_matches(|c: char| c.is_ascii_digit());
-    // A number that has wrapped has a hyphen of its own.
+    // A wrapped sequence number has a minus sign, which is not part of the prefix.
     match head.strip_suffix("--") {
         Some(_) => &head[..head.len() - 1],
         None => head,
     }
 }
 
-/// The children of an item that lock it: deleted if this is dropped.
+/// The two children that lock an item. Dropping this value deletes them.
 #[derive(Debug)]
 struct Held {
     client: Client,
     taken: String,
     own: String,
-    /// At the time of locking.
+    /// The session at the time of locking.
     session: Option<SessionId>,
     runtime: Handle,
     is_armed: bool,
 }
 
 impl Held {
-    /// Goes on until they are gone, or the session is over.
+    /// Deletes both children, retrying until they are gone or the session ends.
     fn release(&self) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
         let (client, own, taken) = (self.client.clone(), self.own.clone(), self.taken.clone());
         let send = move || client.transaction().delete(&own).delete(&taken).send();
-        // Its place among the requests is taken now.
+        // Send now, so that the request is ordered before later ones.
         let mut sent = send();
         async move {
             loop {
                 match sent.await {
                     Ok(_) => return Ok(()),
-                    // It was not made, or is gone with its session.
+                    // The lock was never created, or was deleted with its session.
                     Err(error) if error.is(Reason::NoNode) => return Ok(()),
                     Err(error)
                         if !error.needs_new_session()
@@ -755,7 +757,7 @@ impl Held {
 impl Drop for Held {
     fn drop(&mut self) {
         if self.is_armed {
-            // It may be dropped outside of the runtime.
+            // The lock may be dropped outside the runtime.
             let _runtime = self.runtime.enter();
             let releasing = self.release();
             self.client.process().spawn(async move {
@@ -770,7 +772,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_item_is_put_back_under_the_name_it_had() {
+    fn prefix_of_recovers_the_original_prefix() {
         for style in [Style::Plain, Style::Priority, Style::Time] {
             let prefix = style.prefix(100);
             for number in ["0000000000", "2147483648", "-000000005", "-2147483648"] {

@@ -1,15 +1,16 @@
-//! Compare-and-set on a znode's data, each write exactly once.
+//! Compare-and-set on a znode's data, with exactly-once writes.
 //!
-//! Where the connection breaks before the answer to a write, reading the data again does not tell
-//! whether it was applied: another client may have written the same. So each write is a transaction
-//! that sets a mark as well: an ephemeral child of the znode, one for each handle, whose data is the
-//! number of the write. The mark and the data change together, and nobody else touches the mark:
-//! reading the mark tells. It goes with its session, and then the version of the znode still tells as
-//! long as nobody else has changed it. Only if both are gone is the outcome unknown, and the error
-//! says so.
+//! If the connection drops before a write's response arrives, rereading the data cannot show
+//! whether the write was applied, because another client may have written the same value. Each
+//! write is therefore a transaction that also sets a mark: an ephemeral child of the znode, one per
+//! handle, whose data is the number of the write. The mark changes atomically with the data and no
+//! other client modifies it, so reading it reveals the outcome. If the mark has disappeared with
+//! its session, an unchanged znode version still proves that the write was not applied. Otherwise
+//! the outcome is unknown, and the error reports that.
 //!
-//! The mark also tells a znode from a later one at the same path: versions begin anew there, and
-//! the server compares numbers only, but the mark was deleted with the old znode.
+//! The mark also distinguishes a znode from a later one at the same path. Versions restart in the
+//! new znode and the server compares only version numbers, but the mark was deleted with the old
+//! one.
 
 use std::sync::Arc;
 
@@ -26,20 +27,20 @@ use crate::shared::mark::{Mark, is_mark};
 use crate::shared::retry::Retry;
 use crate::shared::waiting;
 
-/// Attempts at an update while other clients are faster.
+/// Default number of attempts at an update that conflicts with other clients.
 const ATTEMPTS: u32 = 64;
 
-/// The znode. Clones share their mark, and their writes are made one after the other.
+/// A handle for the znode. Clones share one mark, and their writes are serialized.
 #[derive(Clone, Debug)]
 pub(crate) struct Cell {
     client: Client,
     path: String,
     acl: Vec<AclEntry>,
     attempts: u32,
-    /// The recipe that marks the znode. `None`: the data is the user's, and the znode no recipe's.
+    /// The recipe that owns the znode, or `None` if the znode holds plain user data.
     kind: Option<Kind>,
     mark: Arc<Mutex<Mark>>,
-    /// Held from the read to the write, or clones would spoil each other's attempts.
+    /// Held from the read to the write, so that clones do not conflict with each other.
     updating: Arc<Mutex<()>>,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct Cell {
 #[derive(Clone, Copy, Debug)]
 pub struct Version {
     number: i32,
-    /// [`Zxid::ZERO`]: not known.
+    /// [`Zxid::ZERO`] if unknown.
     czxid: Zxid,
 }
 
@@ -73,7 +74,7 @@ pub(crate) enum Base {
     Absent,
     /// The znode has this version.
     At(Version),
-    /// It exists.
+    /// The znode exists, with any version.
     Any,
 }
 
@@ -86,7 +87,7 @@ impl Base {
 /// The result of an update.
 #[derive(Debug)]
 pub(crate) struct Updated<T> {
-    /// The closure's answer beside the data.
+    /// The value that the closure returned along with the new data.
     pub(crate) answer: T,
     /// `None` if the closure wanted no change.
     pub(crate) version: Option<Version>,
@@ -127,7 +128,7 @@ impl Cell {
         &self.path
     }
 
-    /// The data and stat; `None` if there is no such znode.
+    /// Returns the data and stat, or `None` if the znode does not exist.
     ///
     /// # Errors
     ///
@@ -159,16 +160,16 @@ impl Cell {
         }
     }
 
-    /// Writes, if the znode is as `base` has it; answers its new version, or `None` if it is not.
+    /// Writes `data` if the znode matches `base`. Returns the new version, or `None` on a mismatch.
     ///
-    /// Cancel safe: what was sent may be applied.
+    /// Cancel safe, but a write that was already sent may still be applied.
     ///
     /// # Errors
     ///
     /// Those of a transaction. The outcome is unknown only where neither the mark nor the version can
     /// tell.
     pub(crate) async fn write(&self, base: Base, data: &[u8]) -> Result<Option<Version>, Error> {
-        // A fair lock: writes are made in the order of their callers.
+        // The mutex is fair, so writes are made in call order.
         let mut mark = self.mark.lock().await;
         let znode = match base {
             Base::At(version) if version.czxid != Zxid::ZERO => Some(version.czxid),
@@ -183,14 +184,14 @@ impl Cell {
             let session = self.client.session();
             mark.next(session);
             if znode.is_some() && !mark.exists {
-                // It went with its session just now.
+                // The mark has just disappeared with its session.
                 continue;
             }
             let error = match self.steps(base, data, &mark).await {
                 Ok(committed) => {
                     let created = committed.created(0).map(|created| &created.stat);
                     let stat = committed.set(0).or(created);
-                    // Old servers leave the stat out of a created one, which has the version 0.
+                    // Old servers omit the stat from a create result. The version is then 0.
                     let stat = stat.copied().unwrap_or_default();
                     mark.is_in(stat.czxid);
                     return Ok(Some(Version::of(&stat)));
@@ -217,17 +218,16 @@ impl Cell {
                     mark.is_in(version.czxid);
                     return Ok(Some(version));
                 }
-                // Not applied: tried again.
                 Ok(Found::NotApplied) => {}
-                // The first error says what is not known.
+                // Return the original error, which reports the unknown outcome.
                 Ok(Found::Unknown) | Err(_) => return Err(error.into()),
             }
         }
         Err(self.contended())
     }
 
-    /// Whether the znode is the one that was created by that write. If so, the mark is in it, and a
-    /// transaction that sets the mark is refused as soon as it is another.
+    /// Returns true if the znode's creation zxid is still `znode`. If so, the mark exists in it,
+    /// and any transaction that sets the mark fails once the znode has been recreated.
     async fn is_still(&self, znode: Zxid, mark: &mut Mark) -> Result<bool, Error> {
         for _ in 0..self.attempts {
             mark.next(self.client.session());
@@ -235,12 +235,13 @@ impl Cell {
                 return Ok(true);
             }
             let making = (!mark.exists).then(|| mark.make(&self.acl));
-            // Answered after the mark is made: what is found is where the mark is, or came after it.
+            // This read is ordered after the mark's creation, so it finds either the mark's parent
+            // or a later znode at the same path.
             let reading = self.client.exists(&self.path).send();
             if let Some(making) = making {
                 match making.await {
                     Ok(_) => {}
-                    // By an attempt whose answer was lost.
+                    // Created by an earlier attempt whose response was lost.
                     Err(error) if error.is(Reason::NodeExists) => {}
                     Err(error) if error.is(Reason::NoNode) => return Ok(false),
                     Err(error) if error.is_retryable() && error.reason().is_none() => continue,
@@ -263,7 +264,7 @@ impl Cell {
         Err(self.contended())
     }
 
-    /// The write, and with it the mark.
+    /// Builds the transaction that writes the data and the mark.
     fn steps(&self, base: Base, data: &[u8], mark: &Mark) -> Transaction {
         let steps = self.client.transaction();
         let steps = match base {
@@ -271,18 +272,18 @@ impl Cell {
             Base::At(version) => steps.set(&self.path, data).if_version(version.number),
             Base::Any => steps.set(&self.path, data),
         };
-        // A znode that is created has no children yet.
+        // A newly created znode has no children, so the mark must be created too.
         mark.add_to(steps, matches!(base, Base::Absent), &self.acl)
     }
 
-    /// Finds out whether a write without an answer was applied.
+    /// Determines whether a write whose response was lost has been applied.
     async fn resolve(
         &self,
         base: Base,
         mark: &Mark,
         session: Option<SessionId>,
     ) -> Result<Found, ClientError> {
-        // The server may be behind the one that was lost.
+        // This server may lag behind the one that we were connected to.
         waiting::read(&self.client, || self.client.sync(&self.path)).await?;
         let reads = || self.client.read_many().get(&self.path).get(&mark.path);
         let reads = waiting::read(&self.client, reads).await?;
@@ -290,7 +291,7 @@ impl Cell {
         let found = |at: usize| match reads.get(at) {
             Some(Read::Data(data, stat)) => Ok(Some((data, stat))),
             Some(Read::Failed(Reason::NoNode)) => Ok(None),
-            // Not permitted, say.
+            // For example, the ACL denies the read.
             _ => Err(Found::Unknown),
         };
         let (value, marked) = match (found(0), found(1)) {
@@ -311,15 +312,15 @@ impl Cell {
             let czxid = value.czxid;
             return Ok(Found::Applied(Version { number, czxid }));
         }
-        // There is no mark: it was not made, or went with its session, or with the znode.
+        // The mark was never created, or was deleted with its session or with the znode.
         let is_not_applied = match (base, value) {
-            // If others have deleted it meanwhile, mark and all, it cannot be known; but then a
-            // second write disturbs nothing.
+            // If another client has deleted the znode and the mark meanwhile, the outcome is
+            // unknown, but repeating the write is then harmless.
             (Base::Absent | Base::Any, None) => true,
             (Base::Absent | Base::Any, Some(_)) => is_same_session,
             (Base::At(version), Some((_, now))) => {
                 let is_same_znode = version.czxid == now.czxid;
-                // Each write makes another version.
+                // Every write increments the version.
                 is_same_znode && (is_same_session || version.number == now.version)
             }
             (Base::At(_), None) => false,
@@ -331,7 +332,7 @@ impl Cell {
         })
     }
 
-    /// Below the root, which is missing only if it is that of a chroot.
+    /// Returns true if the parent is not the root. The root can be missing only under a chroot.
     fn has_parent(&self) -> bool {
         self.path.rfind('/').is_some_and(|at| at > 0)
     }
@@ -343,12 +344,12 @@ impl Cell {
         }
     }
 
-    /// Writes whatever is there, and creates the znode if there is none.
+    /// Writes `data` unconditionally, creating the znode if it is missing.
     pub(crate) async fn put(&self, data: &[u8]) -> Result<Version, Error> {
-        // A znode with our mark is known to be no other recipe's.
+        // A znode that has our mark is already known not to belong to another recipe.
         if !self.mark.lock().await.exists {
             match self.read().await {
-                // It may be written, and not read.
+                // The ACL may allow writes but not reads.
                 Err(error) if error.is(Reason::NoAuth) => {}
                 read => drop(read?),
             }
@@ -364,8 +365,8 @@ impl Cell {
         Err(self.contended())
     }
 
-    /// Reads, has `change` compute the new data, and writes it; again if another client was faster.
-    /// It ends if `change` fails or wants no change.
+    /// Reads the data, applies `change` and writes the result, retrying on conflicts. Stops if
+    /// `change` fails or returns no new data.
     pub(crate) async fn update<T>(
         &self,
         mut change: impl FnMut(Option<&[u8]>) -> Result<(Option<Vec<u8>>, T), Error>,
@@ -395,7 +396,7 @@ impl Cell {
         Err(self.contended())
     }
 
-    /// Deletes the znode with all marks; `false` if there is none.
+    /// Deletes the znode and all its marks. Returns false if the znode does not exist.
     pub(crate) async fn remove(&self) -> Result<bool, Error> {
         if self.read().await?.is_none() {
             return Ok(false);
@@ -413,18 +414,18 @@ impl Cell {
             }
             match steps.delete(&self.path).await {
                 Ok(_) => return Ok(true),
-                // Children of others stay, and so does the znode.
+                // Children other than marks are never deleted, so the znode must remain.
                 Err(error)
                     if error.is(Reason::NotEmpty) && !names.iter().all(|name| is_mark(name)) =>
                 {
                     return Err(error.into());
                 }
-                // Marks come and go.
+                // A mark was created or deleted concurrently.
                 Err(error) if error.is(Reason::NoNode) || error.is(Reason::NotEmpty) => {}
-                // It is gone, by us or by another client.
+                // Succeed if the znode is gone, whichever client deleted it.
                 Err(error) if error.outcome() == Outcome::Unknown && !error.needs_new_session() => {
                     let is_gone = waiting::is_gone(&self.client, &self.path, stat.czxid).await;
-                    // The first error says what is not known.
+                    // Return the original error, which reports the unknown outcome.
                     if is_gone.map_err(|_| error.clone())? {
                         return Ok(true);
                     }
@@ -444,10 +445,10 @@ impl Cell {
     }
 }
 
-/// The outcome of a write without an answer, as far as known.
+/// The outcome of a write whose response was lost.
 #[derive(Debug)]
 enum Found {
-    /// It has made this version.
+    /// The write was applied and produced this version.
     Applied(Version),
     NotApplied,
     Unknown,

@@ -1,13 +1,13 @@
-//! The task of a member: reads the directory, and takes or gives back partitions until it holds
-//! those assigned to it.
+//! A member's background task, which acquires and releases partitions until it holds exactly those
+//! assigned to it.
 //!
-//! Each round begins with the tree in memory, which may be behind our own writes: so anything that
-//! looks wrong is read again before it is corrected. An owner's znode that is ours by its mark and
-//! session, but has no guard, is left from a create whose answer was lost, or from a partition that
-//! was reported as lost: it is deleted, never taken for a grant.
+//! Each round starts from the cached tree, which may lag behind our own writes, so any discrepancy
+//! is read again before it is corrected. An owner znode that has our run ID and session but no
+//! guard is left over from a create whose response was lost, or from a partition that was reported
+//! lost. Such a znode is deleted, never treated as a grant.
 //!
-//! Beside the rounds, and not held up by them, [`vouch`] watches over the session, so that a loss
-//! is reported in time when no server answers.
+//! [`vouch`] monitors the session concurrently with the rounds, so a loss is reported in time even
+//! when no server responds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,21 +28,21 @@ use crate::shared::retry::Retry;
 
 pub(super) type Assign = dyn Fn(&View<'_>) -> BTreeMap<String, String> + Send + Sync;
 
-/// Requests under way at a time.
+/// Maximum number of requests in flight.
 const PIPELINED: usize = 256;
-/// If members keep changing, partitions move after so many times the hold-off.
+/// If membership keeps changing, partitions are reassigned after this multiple of the hold-off.
 const HOLD_OFFS_MAX: u32 = 10;
 
-/// The data of an owner's znode.
+/// The data of an owner znode.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Record {
     recipe: crate::Kind,
     member: String,
-    /// One run of one member: a znode with another is not ours.
+    /// Identifies one run of one member. A znode with a different ID is not ours.
     run: String,
 }
 
-/// An owner's znode, as the tree shows it.
+/// An owner znode, as seen in the cached tree.
 struct Owner {
     member: Option<String>,
     is_of_our_run: bool,
@@ -59,32 +59,33 @@ pub(super) struct Task {
     hold_off: Duration,
     assign: Arc<Assign>,
     acl: Vec<AclEntry>,
-    /// The directories.
+    /// The paths of the partitioner's directory and its two subdirectories.
     path: String,
     members: String,
     owners: String,
     membership: Option<Membership>,
     tree: Tree,
-    /// Events of the owners' znodes: the tree does not show one that comes and goes at once.
+    /// Events for the owner znodes. The tree misses a znode that is deleted right after its
+    /// creation.
     events: WatchStream,
     state: watch::Sender<PartitionerState>,
     shared: Arc<Shared>,
     released: mpsc::UnboundedReceiver<Release>,
     stop: CancellationToken,
-    /// Partitions whose guards are gone, and whose znodes are not yet.
+    /// Partitions whose guards were dropped but whose znodes are not yet deleted.
     releasing: BTreeMap<String, Zxid>,
     settling: Settling,
-    /// Owners' znodes that no member has made, and that were logged.
+    /// Unrecognized owner znodes that have already been logged.
     strangers: BTreeSet<String>,
 }
 
-/// The members that count for the assignment.
+/// Debounces membership changes before they affect the assignment.
 struct Settling {
-    /// The members by which the partitions are divided.
+    /// The members among which the partitions are divided.
     counted: Vec<String>,
-    /// The members that are there.
+    /// The members currently present.
     seen: Vec<String>,
-    /// When they changed first, and last, since the others were counted.
+    /// The times of the first and latest change since `counted` was updated.
     changed: Option<(Instant, Instant)>,
 }
 
@@ -97,13 +98,13 @@ impl Settling {
         }
     }
 
-    /// The time at which the present members will count.
+    /// Returns when the current members will take effect, if a change is pending.
     fn due(&self, hold_off: Duration) -> Option<Instant> {
         let (first, last) = self.changed?;
         Some((last + hold_off).min(first + hold_off * HOLD_OFFS_MAX))
     }
 
-    /// Whether the present members are those that count.
+    /// Applies a pending change if it is due. Returns true if no change remains pending.
     fn is_settled(&mut self, hold_off: Duration, now: Instant) -> bool {
         match self.due(hold_off) {
             Some(due) if now < due => false,
@@ -182,7 +183,8 @@ impl Task {
         let stop = self.stop.clone();
         let mut retry = Retry::new(&self.client);
         loop {
-            // Read once: a member that leaves has to withdraw first.
+            // Check the token only once per iteration, because a leaving member must withdraw
+            // first.
             let is_leaving = stop.is_cancelled();
             if is_leaving {
                 self.withdraw().await;
@@ -190,7 +192,7 @@ impl Task {
                     self.session = self.client.session();
                     match self.sweep().await {
                         Ok(()) => return PartitionerState::Left,
-                        // They go with it.
+                        // Our znodes are deleted with the session.
                         Err(error) if error.needs_new_session() => return PartitionerState::Left,
                         Err(error) => {
                             tracing::debug!(%error, "partitioner cleanup failed, retrying");
@@ -238,7 +240,8 @@ impl Task {
         self.shared.revoke(&self.shared.held());
     }
 
-    /// Waits for something to happen. `false`: the session is over. Nothing is lost if it fails.
+    /// Waits for a reason to run another round. Returns false if the session has ended. No event is
+    /// lost on an error.
     async fn wait(&mut self) -> Result<bool, quorate_client::Error> {
         let due = self.settling.due(self.hold_off);
         let is_stopping = self.stop.is_cancelled();
@@ -250,7 +253,7 @@ impl Task {
         };
         let stopped = async {
             if is_stopping {
-                // It is known already.
+                // The cancellation has already been handled.
                 std::future::pending::<()>().await;
             }
             self.stop.cancelled().await;
@@ -269,7 +272,7 @@ impl Task {
             },
         }
         while self.events.try_next().is_some() {}
-        // What comes together is looked at together.
+        // Drain pending changes, so that one round handles them all.
         loop {
             tokio::select! {
                 biased;
@@ -283,7 +286,7 @@ impl Task {
     }
 
     fn on_release(&mut self, release: Release) {
-        // One that was lost needs no release.
+        // A lost partition needs no release.
         if self.shared.tokens().get(&release.name) == Some(&release.token) {
             self.releasing.insert(release.name, release.token);
         }
@@ -311,7 +314,7 @@ impl Task {
         let wanted = self.wanted(&owners);
         let held = self.shared.tokens();
         if held.keys().any(|name| !wanted.contains(name)) {
-            // Before the owner is told.
+            // Publish the state before the guards are revoked.
             self.publish(PartitionerState::Release);
         }
         self.shared
@@ -338,7 +341,7 @@ impl Task {
         });
     }
 
-    /// Deletes the znodes of partitions that were given back.
+    /// Deletes the znodes of released partitions.
     async fn release(&mut self) -> Result<(), quorate_client::Error> {
         while let Some((name, token)) = self.releasing.first_key_value() {
             let (name, token) = (name.clone(), *token);
@@ -351,8 +354,9 @@ impl Task {
         Ok(())
     }
 
-    /// Deletes an owner's znode if it is ours: as it is read now, and no other version of it.
-    /// (Between the two, it would have to be deleted and the partition taken by another member.)
+    /// Deletes an owner znode if a fresh read shows that it is ours, conditional on the version
+    /// read. A race remains only if the znode is deleted and another member takes the partition
+    /// between the two requests.
     async fn delete_own(
         &self,
         name: &str,
@@ -419,7 +423,7 @@ impl Task {
         owners
     }
 
-    /// Checks partitions that we hold and the tree does not show: it may only lag behind.
+    /// Verifies held partitions that the tree does not show as ours, since it may just be lagging.
     async fn check_held(
         &self,
         owners: &BTreeMap<String, Owner>,
@@ -454,9 +458,9 @@ impl Task {
         Ok(())
     }
 
-    /// Deletes all our znodes when nothing is held any more: those of partitions that were reported
-    /// as lost while the session lived on, and those of requests whose answers were lost. The tree
-    /// may not show it yet.
+    /// Deletes all our remaining znodes once no partition is held. They are left over from
+    /// partitions reported lost while the session survived, or from creates whose responses were
+    /// lost. Reads from the server, because the tree may not show them yet.
     async fn sweep(&self) -> Result<(), quorate_client::Error> {
         self.client.sync(&self.owners).await?;
         let names = match self.client.children(&self.owners).await {
@@ -479,7 +483,7 @@ impl Task {
                         self.delete_own(name, None).await?;
                     }
                     Ok(_) => {}
-                    // It may not be read: we have not made it.
+                    // A znode that we cannot read is not one that we created.
                     Err(error) if error.is(Reason::NoNode) || error.is(Reason::NoAuth) => {}
                     Err(error) => return Err(error),
                 }
@@ -488,14 +492,14 @@ impl Task {
         Ok(())
     }
 
-    /// The partitions assigned to us.
+    /// Returns the partitions assigned to us.
     fn wanted(&self, owners: &BTreeMap<String, Owner>) -> BTreeSet<String> {
         let held = self.shared.tokens();
         let owner_of = |name: &String| match held.contains_key(name) {
             true => Some(self.me.clone()),
             false => {
                 let owner = owners.get(name)?;
-                // One of our run that is not held is about to go.
+                // A znode from our run that we do not hold is about to be deleted.
                 let owner = owner.member.clone().filter(|_| !owner.is_of_our_run)?;
                 self.settling.counted.contains(&owner).then_some(owner)
             }
@@ -520,7 +524,8 @@ impl Task {
 
     /// Takes free partitions.
     async fn acquire(&self, free: &[String], losses: u64) -> Result<(), quorate_client::Error> {
-        // Or they would be lost at once.
+        // Wait until the session has enough lease left, or the partitions would be lost
+        // immediately.
         while !free.is_empty()
             && vouched(&self.client, self.client.session()) < margin(&self.client)
         {
@@ -543,12 +548,13 @@ impl Task {
                 match create.await {
                     Ok(created) => {
                         let owner = SessionId::new(created.stat.ephemeral_owner);
-                        // Otherwise it is left over by now; so is one whose answer was lost.
+                        // Without a valid lease, the znode becomes a stray and is deleted later,
+                        // like one whose create response was lost.
                         if !vouched(&self.client, owner).is_zero() {
                             self.shared.acquire(name, created.stat.czxid, losses);
                         }
                     }
-                    // Another member was faster: the tree will show it.
+                    // Another member won the race, which the tree will show.
                     Err(error) if error.is(Reason::NodeExists) => {}
                     Err(error) => failed = Some(error),
                 }
@@ -558,7 +564,8 @@ impl Task {
                 Some(error) if error.is(Reason::NoNode) => {
                     let create = self.client.create(&self.owners, b"").acl(self.acl.clone());
                     match create.idempotent().await {
-                        // It is all gone: there is no member either, until it has joined again.
+                        // The whole directory was deleted, including our member znode until we
+                        // rejoin.
                         Err(error) if error.is(Reason::NoNode) => {
                             self.client.ensure_path(&self.path).await?;
                         }
@@ -569,7 +576,8 @@ impl Task {
                 }
                 Some(error) => {
                     if error.outcome() == Outcome::Unknown {
-                        // After this, the tree has all writes of the lost server.
+                        // After the sync, the tree includes all writes made through the lost
+                        // server.
                         self.client.sync(&self.owners).await?;
                     }
                     return Err(error);
@@ -580,8 +588,8 @@ impl Task {
     }
 }
 
-/// Reports all partitions as lost when the session is over, or may be. A connection proves nothing: its server may be
-/// cut off from the others.
+/// Reports all partitions as lost when the session has, or may have, ended. An open connection
+/// proves nothing, because the server may be partitioned from its peers.
 async fn vouch(client: &Client, shared: &Shared) -> std::convert::Infallible {
     let mut states = client.states();
     let mut session = client.session();
@@ -592,7 +600,7 @@ async fn vouch(client: &Client, shared: &Shared) -> std::convert::Infallible {
             shared.lose_all();
         }
         tokio::select! {
-            // No timer for the lease's end: it would stand still while the machine sleeps.
+            // Poll, because a timer for the lease's end would pause while the machine is suspended.
             () = tokio::time::sleep(margin(client) / 4) => {}
             state = states.next() => if state.is_none() {
                 shared.lose_all();
@@ -602,14 +610,15 @@ async fn vouch(client: &Client, shared: &Shared) -> std::convert::Infallible {
     }
 }
 
-/// For how long partitions of `session` may be held, unless it is proven again.
+/// Returns how much longer `session` may hold partitions without new proof that it is alive.
 fn vouched(client: &Client, session: Option<SessionId>) -> Duration {
     let end = session.and_then(|session| client.lease_of(session));
     let left = end.map(|end| end.since(client.clock().lease_now()));
     left.unwrap_or_default().saturating_sub(margin(client))
 }
 
-/// Partitions are lost so long before the lease ends, as locks are: the report takes time.
+/// Returns how long before the lease ends partitions are declared lost. As with locks, the margin
+/// allows for the time that reporting takes.
 fn margin(client: &Client) -> Duration {
     client.session_timeout() / 12
 }
@@ -625,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn members_count_when_they_have_stayed_the_same_for_a_while() {
+    fn membership_settles_after_the_hold_off() {
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
         let mut settling = Settling {
@@ -639,7 +648,7 @@ mod tests {
         assert!(!settling.is_settled(HOLD_OFF, at(2)));
         assert!(settling.is_settled(HOLD_OFF, at(3)));
         assert_eq!(settling.counted, ["a", "b"]);
-        // One that flaps is counted as it is in the end.
+        // With a flapping member, the latest state takes effect after the maximum delay.
         for second in 4..23 {
             let now = if second % 2 == 0 {
                 &["a"][..]

@@ -1,10 +1,12 @@
-//! The arithmetic of a rate limit. No clock, no I/O.
+//! The arithmetic of a rate limit. Uses no clock or I/O.
 //!
-//! What was taken is kept as a time: that in which the rate earns it back. This backlog shrinks by a second each second,
-//! whatever the rate. Who takes more than the burst allows waits for as long as the backlog is above it.
+//! Consumed permits are stored as a backlog: the time that they take to accrue again. The backlog
+//! shrinks by one second per second, whatever the rate. A caller that exceeds the burst waits until
+//! the backlog has shrunk to the burst.
 //!
-//! Time is that of the servers: each write is stamped by the leader, and the next one reckons from there. So a write
-//! cannot know its own time: it stores what was taken before, when that was, and what it takes itself.
+//! Time comes from the servers: the leader timestamps each write, and the next write calculates
+//! from that. A write cannot know its own timestamp, so it stores the previous backlog, the
+//! previous write's timestamp, and its own cost.
 
 use std::time::Duration;
 
@@ -13,33 +15,34 @@ use serde::{Deserialize, Serialize};
 use crate::Error;
 use crate::shared::directory::Kind;
 
-/// The most that a block has where permits are waited for: what all together may do in this time. So all together make
-/// about ten writes a second then.
+/// While callers wait for permits, a block holds at most what accrues in this time. All processes
+/// together then make about ten writes per second.
 const BLOCK: Duration = Duration::from_millis(100);
-/// So many times as much where nobody has to wait: a server may need longer than [`BLOCK`] for its answer.
+/// Multiplies the maximum block size while no caller has to wait, because a server may take longer
+/// than [`BLOCK`] to respond.
 const PLENTY: u32 = 10;
-/// How long a permit can be used, at least; a block is to be used up by then.
+/// The minimum lifetime of a permit. Blocks are sized to be used up within it.
 pub(crate) const LAPSE: Duration = Duration::from_millis(500);
 
-/// The znode's data. A mark alone is a limiter that nobody has used.
+/// The znode's data. An unused limiter has only the recipe marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
     pub(crate) recipe: Kind,
-    /// The time of the write before this one, in milliseconds since 1970.
+    /// The timestamp of the previous write, in milliseconds since the Unix epoch.
     #[serde(default)]
     before: i64,
     /// The backlog right after that write, in nanoseconds.
     #[serde(default)]
     backlog: u64,
-    /// What this write adds to it.
+    /// The nanoseconds that this write adds to the backlog.
     #[serde(default)]
     taken: u64,
 }
 
 impl Record {
-    /// The backlog right after this record was written. A leader whose clock is behind that of the last one earns nothing
-    /// until the next write.
+    /// Returns the backlog right after this record was written. If the leader's clock is behind the
+    /// previous leader's, no permits accrue between the two writes.
     pub(crate) fn backlog(&self, written: i64) -> Duration {
         let passed = u64::try_from(written.saturating_sub(self.before)).unwrap_or(0);
         let left = self
@@ -48,7 +51,7 @@ impl Record {
         Duration::from_nanos(left.saturating_add(self.taken))
     }
 
-    /// The record of a write after this one.
+    /// Returns the record for the next write, which adds `cost` to the backlog.
     pub(crate) fn take(&self, written: i64, cost: Duration) -> Self {
         Self {
             recipe: Kind::RateLimiter,
@@ -63,7 +66,7 @@ fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// So many permits in a span of time, and how many of them at once.
+/// A rate of `permits` per `per`, with up to `burst` permits available without waiting.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rate {
     pub(crate) permits: u32,
@@ -91,25 +94,27 @@ impl Rate {
         Err(Error::InvalidArgument(what))
     }
 
-    /// The time in which so many permits come. Rounded up: never more than the rate.
+    /// Returns the time in which `permits` permits accrue, rounded up so that the rate is never
+    /// exceeded.
     pub(crate) fn cost(&self, permits: u32) -> Duration {
         let nanos = self.per.as_nanos().saturating_mul(u128::from(permits));
         let nanos = nanos.div_ceil(u128::from(self.permits.max(1)));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// How long to wait with this backlog until what was taken is earned, but for the burst.
+    /// Returns the time until `backlog` has shrunk to the burst allowance.
     pub(crate) fn wait(&self, backlog: Duration) -> Duration {
         backlog.saturating_sub(self.cost(self.burst))
     }
 
-    /// How long so many permits can be used. As long as it takes to earn them, at least: who comes too late for
-    /// them then finds others.
+    /// Returns how long a block of `permits` stays usable. This is at least the time that they take
+    /// to accrue, so a caller that finds them expired can get replacements.
     pub(crate) fn lapse(&self, permits: u32) -> Duration {
         self.cost(permits).max(LAPSE)
     }
 
-    /// The size of the next block, after one of `last` permits that was used up in this time from when it was due.
+    /// Returns the next block's size, given that the previous block had `last` permits and was used
+    /// up `lasted` after it became due.
     pub(crate) fn block(&self, last: u32, lasted: Duration, has_waited: bool) -> u32 {
         let all = BLOCK.as_nanos().saturating_mul(u128::from(self.permits));
         let all = all.checked_div(self.per.as_nanos()).unwrap_or(0);
@@ -142,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_grow_with_the_use_up_to_a_tenth_of_a_second_or_a_second_if_nobody_waits() {
+    fn block_size_follows_demand_within_its_limits() {
         let rate = |permits, per, burst| Rate {
             permits,
             per,
@@ -176,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_goes_back_earns_nothing_once_and_no_number_is_too_large() {
+    fn backlog_tolerates_clock_regression_and_saturates() {
         let taken = unused().take(10_000, SECOND);
         assert_eq!(taken.backlog(9_000), SECOND);
         let next = taken.take(9_000, SECOND);
@@ -189,9 +194,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whoever takes how many, and whenever.
+        /// The bound holds for any sequence of request sizes and times.
         #[test]
-        fn no_span_of_time_has_more_than_its_rate_and_a_burst(
+        fn no_interval_exceeds_the_rate_plus_one_burst(
             permits in 1..2_000_u32,
             burst in 1..200_u32,
             takes in prop::collection::vec((0..200_i64, 1..200_u32), 1..60),

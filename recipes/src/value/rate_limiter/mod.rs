@@ -1,7 +1,8 @@
-//! A rate limit for several processes together.
+//! A rate limit shared by several processes.
 //!
-//! A handle takes permits in blocks, one write for each, and hands them out by itself. It has one block at a time, so that
-//! others come in between. [`bucket`] has the arithmetic.
+//! A handle reserves permits in blocks, with one write per block, and hands them out locally. It
+//! holds only one block at a time, so that other processes get their turn. The arithmetic is in
+//! [`bucket`].
 
 mod bucket;
 
@@ -18,7 +19,7 @@ use crate::shared::directory::{Kind, claim_with_acl, refuse_others};
 use crate::shared::mark::{Mark, is_mark};
 use crate::shared::retry::Retry;
 
-/// So many races to write are lost before others are asked to give way.
+/// Number of write conflicts that a process loses before it asks the others to yield.
 const RACES: u32 = 2;
 
 /// The behaviour of a [`RateLimiter`] while no server can be reached.
@@ -83,16 +84,16 @@ pub struct RateLimiter {
     block: Arc<Mutex<Block>>,
 }
 
-/// The permits in hand.
+/// The permits that this handle has reserved.
 #[derive(Debug)]
 struct Block {
     left: u32,
-    /// How many there were, and whether they were due later.
+    /// The block's nominal size, and whether its permits had to be waited for.
     size: u32,
     has_waited: bool,
-    /// From when on they can be used.
+    /// When the permits become usable.
     due: Instant,
-    /// Until when.
+    /// When the permits expire.
     end: Instant,
     /// The record as it was last seen.
     seen: Option<Seen>,
@@ -102,9 +103,9 @@ struct Block {
 struct Seen {
     record: Record,
     version: i32,
-    /// When it was written, by the leader's clock.
+    /// When the record was written, by the leader's clock.
     written: i64,
-    /// Another process asks to be let in.
+    /// Whether another process has asked this one to yield.
     is_asked: bool,
 }
 
@@ -184,7 +185,7 @@ impl RateLimiter {
         if permits == 0 {
             return Ok(());
         }
-        // A fair lock: callers get theirs in their order.
+        // The mutex is fair, so callers are served in FIFO order.
         let mut block = self.block.lock().await;
         loop {
             self.fill(&mut block, permits).await?;
@@ -223,12 +224,12 @@ impl RateLimiter {
             return Ok(false);
         };
         let at_once = self.clone().on_outage(OnOutage::Fail);
-        // What is not due yet is kept for the next caller.
+        // Permits that are not yet due are kept for the next caller.
         at_once.fill(&mut block, permits).await?;
         Ok(block.take(permits))
     }
 
-    /// Has so many permits in hand, which may be due later.
+    /// Ensures that `block` holds at least `permits` permits, which may not be due yet.
     async fn fill(&self, block: &mut Block, permits: u32) -> Result<(), Error> {
         let now = Instant::now();
         if now >= block.end {
@@ -251,9 +252,10 @@ impl RateLimiter {
         Ok(())
     }
 
-    /// Takes permits from the znode; returns how long they are not due yet.
+    /// Reserves permits in the znode, and returns the time until they are due.
     ///
-    /// Where others are faster each time, as their way to the servers is shorter, an ephemeral child asks them to give way.
+    /// A process that keeps losing to others with lower latency creates an ephemeral child that
+    /// asks them to yield.
     async fn take(&self, known: &mut Option<Seen>, permits: u32) -> Result<Duration, Error> {
         if known.as_ref().is_some_and(|seen| seen.is_asked) {
             *known = None;
@@ -270,7 +272,7 @@ impl RateLimiter {
                     if races_lost == RACES {
                         let mut mark = Mark::new(&self.client, &self.path);
                         mark.next(session);
-                        // Sent now, and in its place when the next attempt comes.
+                        // The create is sent now, so it is applied before the next attempt.
                         asking = Some((mark.make(&self.acl), mark));
                     }
                     continue;
@@ -288,12 +290,13 @@ impl RateLimiter {
         }
     }
 
-    /// Waits until nobody asks for it any more, but not for long: who asks may be gone, and its session not yet.
+    /// Waits until no process asks us to yield. The wait is bounded, because a requester may have
+    /// died while its session is still alive.
     async fn give_way(&self) {
         let nobody_asks = async {
             loop {
                 let found = self.client.children(&self.path).watch().await;
-                // What is wrong, the next request tells.
+                // The next request reports any error.
                 let Ok(((names, _), changed)) = found else {
                     return;
                 };
@@ -305,7 +308,7 @@ impl RateLimiter {
         tokio::time::timeout(LAPSE, nobody_asks).await.ok();
     }
 
-    /// `None`: another was faster.
+    /// Makes one attempt to reserve permits. Returns `None` on a write conflict.
     async fn try_take(
         &self,
         known: &mut Option<Seen>,
@@ -371,7 +374,7 @@ impl RateLimiter {
 }
 
 impl Block {
-    /// Hands out so many permits, if there are as many and they can be used now.
+    /// Takes `permits` permits from the block, if it has enough and they are usable now.
     fn take(&mut self, permits: u32) -> bool {
         let now = Instant::now();
         let is_there = self.due <= now && now < self.end && self.left >= permits;
