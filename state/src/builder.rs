@@ -1,10 +1,10 @@
-//! Builds a [`State`] from what another program has stored.
+//! Builds a [`State`] from another program's snapshot and log.
 //!
-//! First come the znodes of a snapshot, each with its ACL and counters, and the sessions; then the
-//! writes after it, as a log has them. The snapshot may be fuzzy: written while the tree changed, so
-//! that it holds some of the later writes. The log then says them again, and each write has here the
-//! effect that it had there, whatever stands in its way: what a create finds in its place is from
-//! later, and goes. When the log ends, the tree is as it was at that write.
+//! The caller first adds the snapshot's sessions and znodes, with their ACLs and counters, and then
+//! replays the logged writes. The snapshot may be fuzzy: taken while the tree was changing, so that
+//! it already includes some of those writes. Replay therefore forces each write's original effect.
+//! For example, a znode that a create finds at its path must be from a later write, and is
+//! replaced. At the end of the log, the tree matches the original as of the last write.
 
 use quorate_protocol::{Acl, Password, SessionId, Zxid};
 
@@ -17,7 +17,7 @@ use crate::tree::rebuild::ChildCounters;
 use crate::tree::znode::{Kind, Znode};
 use crate::tree::{CONFIG_PATH, DataTree, Found, parent_of};
 
-/// All that is stored of a znode, but for its place.
+/// All stored fields of a znode except its path.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredZnode<'a> {
     pub data: Option<&'a [u8]>,
@@ -29,12 +29,12 @@ pub struct StoredZnode<'a> {
     pub mtime: i64,
     pub version: i32,
     pub aversion: i32,
-    /// How many children it ever had: sequential znodes get their numbers from it.
+    /// The number of children ever created, which numbers sequential znodes.
     pub children_created: u64,
     pub pzxid: Zxid,
 }
 
-/// A create as a log has it.
+/// A create, as recorded in a log.
 #[derive(Clone, Debug)]
 pub struct StoredCreate<'a> {
     pub path: &'a str,
@@ -43,11 +43,11 @@ pub struct StoredCreate<'a> {
     pub kind: Kind,
     pub zxid: Zxid,
     pub time_ms: i64,
-    /// How many children its parent ever had then, this one included; `None` if the log does not say.
+    /// The number of children ever created under the parent, including this one, if the log has it.
     pub siblings_created: Option<u64>,
 }
 
-/// Why a znode cannot be where it is said to be.
+/// Why a stored znode cannot be placed in the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
     #[error("its path is not valid")]
@@ -69,7 +69,7 @@ pub struct StateBuilder {
     sessions: Sessions,
     /// The path that was added last.
     path: String,
-    /// Those of its ancestors that have been added, itself included, with the lengths of their paths.
+    /// The recently added znodes along `path`, including its own, with their path lengths.
     ancestors: Vec<(usize, Found)>,
     held: Vec<AclId>,
     newest: Zxid,
@@ -82,7 +82,7 @@ impl Default for StateBuilder {
 }
 
 impl StateBuilder {
-    /// Begins with the state at birth.
+    /// Starts from the initial state.
     pub fn new() -> Self {
         Self {
             tree: DataTree::new(),
@@ -94,27 +94,28 @@ impl StateBuilder {
         }
     }
 
-    /// The number of an ACL, for [`StoredZnode::acl`].
+    /// Interns an ACL and returns its ID, for [`StoredZnode::acl`].
     pub fn number_acl(&mut self, entries: Vec<Acl>) -> AclId {
         let id = self.tree.hold_acl(entries);
         self.held.push(id);
         id
     }
 
-    /// Whether a znode has this ACL, which must not be one that everybody knows.
+    /// Returns true if any znode has this ACL. Not valid for the well-known ACLs, whose uses are
+    /// not counted.
     pub fn is_acl_used(&self, id: AclId) -> bool {
         let holders = self.held.iter().filter(|held| **held == id).count();
         self.tree.uses_of_acl(id) as usize > holders
     }
 
-    /// The latest write that a znode added so far names. `/zookeeper/config` does not count: its
-    /// versions are not from the log.
+    /// Returns the highest zxid in any znode added so far. `/zookeeper/config` is excluded, because
+    /// its versions do not come from the log.
     pub fn newest(&self) -> Zxid {
         self.newest
     }
 
-    /// Adds a znode of a snapshot. Parents come before their children; it costs least if all below
-    /// a znode follows it at once. Those that every tree is born with take the place of what is there.
+    /// Adds a znode from a snapshot. Parents must precede their children, and depth-first order is
+    /// fastest. A system znode overwrites the one that every tree starts with.
     ///
     /// # Errors
     ///
@@ -153,7 +154,7 @@ impl StateBuilder {
         Ok(())
     }
 
-    /// Most parents are near the znode that was added last.
+    /// Finds the parent of `path`, which is usually on the path of the last znode added.
     fn parent(&mut self, path: &str) -> Option<Found> {
         let parent = parent_of(path);
         while self
@@ -174,7 +175,7 @@ impl StateBuilder {
 
     /// Opens a session.
     pub fn open_session(&mut self, id: SessionId, password: Password, timeout_ms: i32) {
-        // It has no connection yet, and the first command of the next one attaches it.
+        // The session has no connection yet. The first command from a new one attaches it.
         let origin = Origin {
             connection: Connection::default(),
             sequence: u64::MAX,
@@ -189,7 +190,7 @@ impl StateBuilder {
         self.sessions.remove(id);
     }
 
-    /// A create of the log. Without its parent it has no effect: the parent was deleted later.
+    /// Replays a create. Has no effect if the parent is missing, which means it was deleted later.
     ///
     /// # Errors
     ///
@@ -203,7 +204,7 @@ impl StateBuilder {
         let Some(parent) = self.tree.find(parent_of(path)) else {
             return Ok(());
         };
-        // An ephemeral has no children, so this is one that came to the place later.
+        // Ephemerals have no children, so this parent is a later znode at the same path.
         if self.tree.is_ephemeral(parent) {
             return Ok(());
         }
@@ -223,7 +224,7 @@ impl StateBuilder {
         Ok(())
     }
 
-    /// A delete of the log.
+    /// Replays a delete.
     ///
     /// # Errors
     ///
@@ -243,8 +244,8 @@ impl StateBuilder {
         Ok(())
     }
 
-    /// A setData of the log, with the version that it led to. A znode that is not there was deleted
-    /// later, and one that was created later will be set by what follows.
+    /// Replays a `setData` that resulted in `version`. A missing znode was deleted later, and one
+    /// created after `zxid` is set by later writes, so both are skipped.
     pub fn set_data(
         &mut self,
         path: &str,
@@ -264,7 +265,7 @@ impl StateBuilder {
         }
     }
 
-    /// A setACL of the log, with the `aversion` that it led to.
+    /// Replays a `setACL` that resulted in `aversion`.
     pub fn set_acl(&mut self, path: &str, acl: Vec<Acl>, aversion: i32) {
         if let Some(found) = self.tree.find(path) {
             let acl = self.tree.number_acl(acl);
@@ -272,8 +273,8 @@ impl StateBuilder {
         }
     }
 
-    /// The state after its last write. Ephemerals whose session is gone go as well, and quotas are
-    /// counted.
+    /// Returns the state as of `last_zxid`, after deleting ephemerals whose sessions have ended and
+    /// computing quota usage.
     pub fn finish(mut self, last_zxid: Zxid) -> State {
         for acl in std::mem::take(&mut self.held) {
             self.tree.let_go_acl(acl);
@@ -315,7 +316,7 @@ impl<'a> StoredZnode<'a> {
     }
 }
 
-/// What stands behind the last slash.
+/// Returns the last component of `path`.
 fn name_of(path: &str) -> Result<&str, BuildError> {
     match path.rsplit_once('/') {
         Some((parent, name))

@@ -1,17 +1,17 @@
-//! The watches of all connections, and the events that a change gives them.
+//! The watches of all connections, and the events that changes trigger.
 //!
-//! A [`WatchTable`] belongs to one server and is in no snapshot: a watch lives as long as its
-//! connection, and the client registers it again on its next one ([`rearm`]). [`WatchTable::trigger`]
-//! turns the changes of one apply into [`Event`]s, in the order of the changes; those of one change
-//! in the order of connection numbers. A connection hears of a change at most once per path.
+//! A [`WatchTable`] is local to one server and is not part of snapshots. A watch lives as long as
+//! its connection, and the client registers it again after reconnecting ([`rearm`]).
+//! [`WatchTable::trigger`] turns the changes of one apply into [`Event`]s, ordered by change and
+//! then by connection number. A connection is notified of a change at most once per path.
 //!
-//! Whether a connection may hear of an event is for the caller to decide, by the ACL that comes with
-//! it. The watch has fired either way. Nothing here checks paths: a watch may wait on any string.
+//! The caller decides whether a connection may receive an event, using the ACL attached to it. The
+//! watch counts as fired either way. Paths are not validated here: any string can be watched.
 //!
-//! ZooKeeper keeps a table of data watches and one of child watches; standard watches are in one,
-//! persistent ones in both, recursive ones in the first. Here a path has one entry per connection,
-//! which says in which tables it would be, so an event that concerns both is sent once by
-//! construction. Only the counts that operators read still tell the tables apart.
+//! ZooKeeper keeps one table of data watches and one of child watches. A standard watch is in one
+//! of them, a persistent watch in both, and a recursive watch in the data table. Here, a path has
+//! one entry per connection that records which tables it would be in, so an event that concerns
+//! both is sent only once. Only the counts reported to operators still distinguish the tables.
 
 mod path_hasher;
 mod paths;
@@ -36,19 +36,21 @@ use watchers::{Kinds, Watch, Watchers};
 /// The events that a watch waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WatchKind {
-    /// The znode is created, deleted or its data set. Left by getData and exists; fires once.
+    /// Fires once when the znode is created, deleted or its data is set. Registered by getData and
+    /// exists.
     Data,
-    /// A child comes or goes, or the znode is deleted. Left by getChildren; fires once.
+    /// Fires once when a child is created or deleted, or the znode is deleted. Registered by
+    /// getChildren.
     Child,
-    /// Both of the above, again and again (addWatch, mode 0).
+    /// Fires repeatedly for both data and child events (addWatch, mode 0).
     Persistent,
-    /// The znode or any descendant is created, deleted or its data set, again and again (addWatch,
-    /// mode 1). Never an event about children.
+    /// Fires repeatedly when the znode or any descendant is created, deleted or its data is set
+    /// (addWatch, mode 1). Never fires child events.
     PersistentRecursive,
 }
 
 impl WatchKind {
-    /// The kind that the mode of an addWatch request asks for; `None` for modes that do not exist.
+    /// Returns the kind for an addWatch request's mode, or `None` if the mode is invalid.
     pub fn from_add_watch_mode(mode: i32) -> Option<Self> {
         match mode {
             0 => Some(Self::Persistent),
@@ -58,7 +60,7 @@ impl WatchKind {
     }
 }
 
-/// Which watches checkWatches and removeWatches are about.
+/// Selects the watches that checkWatches and removeWatches apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WatcherType {
     Children,
@@ -70,7 +72,7 @@ pub enum WatcherType {
 }
 
 impl WatcherType {
-    /// The type with this number in a request; `None` for numbers that mean nothing.
+    /// Returns the type for a request's code, or `None` if the code is invalid.
     pub fn from_code(code: i32) -> Option<Self> {
         match code {
             1 => Some(Self::Children),
@@ -93,19 +95,19 @@ impl WatcherType {
     }
 }
 
-/// An event, for all connections that waited for it.
+/// An event, with all the connections that were watching for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event<'a> {
-    /// The connections that waited, each once, in the order of their numbers.
+    /// The watching connections, in ascending order and without duplicates.
     pub connections: &'a [u64],
     pub kind: EventType,
-    /// The znode concerned. For a recursive watch that is the one that changed, not the one watched.
+    /// The affected znode. For a recursive watch, this is the changed znode, not the watched one.
     pub path: &'a str,
-    /// The event is for connections that may READ by this ACL. Empty allows everyone.
+    /// Only connections that this ACL grants READ may receive the event. An empty ACL allows all.
     pub acl: &'a Arc<[Acl]>,
 }
 
-/// Data watches in numbers, as the command `wchs` shows them.
+/// Data watch counts, as reported by the `wchs` command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WatchSummary {
     pub connections: usize,
@@ -134,30 +136,30 @@ struct WatchedPath {
 /// A connection with watches.
 #[derive(Clone, Debug, Default)]
 struct Watching {
-    /// Where to find its watches when it ends: each of them, and some that are gone. Firing a
-    /// thousand watches of a thousand connections leaves no time to take each off a list.
+    /// Locates the connection's watches when it closes. May include stale entries, because removing
+    /// them eagerly would be too slow when one change fires a thousand connections' watches.
     listed: VecDeque<Listed>,
-    /// The number of the next path of a connection.
+    /// The number to assign to the next entry in `listed`.
     next_number: u32,
-    /// The number of paths that it watches.
+    /// The number of paths that the connection watches.
     paths: usize,
-    /// The number of these that it watches for more than children.
+    /// The number of those paths that have a watch other than a child watch.
     data_paths: usize,
-    /// Their length in all.
+    /// The total length of the watched paths, in bytes.
     path_bytes: usize,
 }
 
 /// A path on a connection's list.
 #[derive(Clone, Copy, Debug)]
 struct Listed {
-    /// The path's, by [`PathHasher`].
+    /// The path's hash, from [`PathHasher`].
     hash: u64,
-    /// The [`Watch`] there has the same, or it is another and this one is gone. The number comes again
-    /// after 2^32 others, when this entry is long forgotten.
+    /// Equals the number of the path's [`Watch`], unless this entry is stale. Numbers repeat after
+    /// 2^32 entries, long after a stale one has been removed.
     number: u32,
 }
 
-/// How many connections of one path are in ZooKeeper's data table, and how many watch recursively.
+/// Counts a path's connections that are in ZooKeeper's data table, and that watch recursively.
 #[derive(Clone, Copy, Debug, Default)]
 struct PathTally {
     data: usize,
@@ -180,13 +182,13 @@ impl Default for WatchTable {
 }
 
 impl WatchTable {
-    /// An empty table whose hashes anyone can compute; see [`Self::with_seed`].
+    /// Creates an empty table with predictable hashes; see [`Self::with_seed`].
     pub fn new() -> Self {
         Self::with_seed(0)
     }
 
-    /// An empty table. Clients choose the paths, so a server picks a `seed` they cannot know: no
-    /// list of paths then makes the table slow. Nothing that can be seen depends on it.
+    /// Creates an empty table. Clients choose the paths, so a server should use a secret `seed` to
+    /// prevent hash flooding. The seed does not affect observable behaviour.
     pub fn with_seed(seed: u64) -> Self {
         Self {
             paths: Paths::new(),
@@ -196,7 +198,7 @@ impl WatchTable {
         }
     }
 
-    /// Registers a watch. Registering it again changes nothing; kinds on one path add up.
+    /// Registers a watch. This is idempotent, and different kinds on one path accumulate.
     pub fn add(&mut self, connection: u64, path: &str, kind: WatchKind) {
         let Self {
             paths,
@@ -231,8 +233,8 @@ impl WatchTable {
         watching.tidy(connection, paths);
     }
 
-    /// Fires the watches that `changes` concern, and hands `deliver` an event for all connections that
-    /// waited for the same. Watches that fire once are gone afterwards.
+    /// Fires the watches affected by `changes`, calling `deliver` once per event with all its
+    /// recipients. One-shot watches are removed.
     pub fn trigger(&mut self, changes: &[Change], deliver: &mut impl FnMut(Event<'_>)) {
         for change in changes {
             if self.watch_count() == 0 {
@@ -275,8 +277,8 @@ impl WatchTable {
         }
     }
 
-    /// Sends one event about `path` to all connections with a `wanted` kind of watch there, and to
-    /// recursive watchers of an ancestor if these are wanted.
+    /// Sends one event about `path` to all connections with a `wanted` kind of watch on it, and to
+    /// recursive watchers of its ancestors if `wanted` includes recursive watches.
     fn fire(
         &mut self,
         path: &str,
@@ -319,7 +321,8 @@ impl WatchTable {
         });
     }
 
-    /// Adds the connections that wait on `path` itself, by number, and uses up what fires once.
+    /// Adds the connections that watch `path` itself, in ascending order, and removes the one-shot
+    /// watches that fire.
     fn fire_here(&mut self, path: &str, wanted: Kinds, recipients: &mut Vec<u64>) {
         let Self {
             paths,
@@ -360,7 +363,7 @@ impl WatchTable {
         }
     }
 
-    /// Whether the connection has such a watch on exactly this path.
+    /// Returns true if the connection has a watch of this type on exactly this path.
     pub fn contains(&self, connection: u64, path: &str, watcher_type: WatcherType) -> bool {
         let hash = PathHasher::hash(self.seed, path);
         self.paths
@@ -372,7 +375,8 @@ impl WatchTable {
             })
     }
 
-    /// Removes such watches of the connection on exactly this path. Returns whether there were any.
+    /// Removes the connection's watches of this type on exactly this path. Returns true if there
+    /// were any.
     pub fn remove(&mut self, connection: u64, path: &str, watcher_type: WatcherType) -> bool {
         let hash = PathHasher::hash(self.seed, path);
         let found = self
@@ -391,13 +395,12 @@ impl WatchTable {
         removed
     }
 
-    /// Forgets all watches of a connection that has ended.
+    /// Removes all watches of a closed connection.
     pub fn remove_connection(&mut self, connection: u64) {
         self.remove_some_of(connection, usize::MAX);
     }
 
-    /// Forgets watches of a connection that has ended, on at most so many paths. Returns whether none
-    /// are left.
+    /// Removes a closed connection's watches on at most `max` paths. Returns true if none remain.
     pub fn remove_some_of(&mut self, connection: u64, max: usize) -> bool {
         let Some(watching) = self.connections.get_mut(&connection) else {
             return true;
@@ -422,28 +425,28 @@ impl WatchTable {
         is_over
     }
 
-    /// All watches, as the metric `watch_count` counts them: a connection counts once per path and
-    /// table, so a persistent watch counts twice.
+    /// Returns the value of the `watch_count` metric. A connection counts once per path and table,
+    /// so a persistent watch counts twice.
     pub fn watch_count(&self) -> usize {
         self.tally.data + self.tally.child
     }
 
-    /// The number of paths that the connection watches, for a bound per connection.
+    /// Returns the number of paths that the connection watches, for the per-connection limit.
     pub fn count_of(&self, connection: u64) -> usize {
         self.connections
             .get(&connection)
             .map_or(0, |watching| watching.paths)
     }
 
-    /// The bytes of all paths that the connection watches: any string can be watched, so their
-    /// number alone bounds nothing.
+    /// Returns the total length in bytes of the paths that the connection watches. Any string can
+    /// be watched, so the path count alone does not bound memory.
     pub fn path_bytes_of(&self, connection: u64) -> usize {
         self.connections
             .get(&connection)
             .map_or(0, |watching| watching.path_bytes)
     }
 
-    /// The data table in numbers (`wchs`). Child watches have never been part of it.
+    /// Returns the data table's counts (`wchs`), which have never included child watches.
     pub fn data_watch_summary(&self) -> WatchSummary {
         WatchSummary {
             connections: self.tally.data_connections,
@@ -452,14 +455,14 @@ impl WatchTable {
         }
     }
 
-    /// The data table by connection (`wchc`); connections and their paths in order.
+    /// Lists the data table by connection (`wchc`), with connections and paths sorted.
     pub fn by_connection(&self) -> impl Iterator<Item = (u64, Vec<&str>)> {
         let mut rows: Vec<(u64, &str)> = self.data_watches().collect();
         rows.sort_unstable();
         grouped(rows)
     }
 
-    /// The data table by path (`wchp`); paths and their connections in order.
+    /// Lists the data table by path (`wchp`), with paths and connections sorted.
     pub fn by_path(&self) -> impl Iterator<Item = (&str, Vec<u64>)> {
         let mut rows: Vec<(&str, u64)> = self.data_watches().map(|(c, path)| (path, c)).collect();
         rows.sort_unstable();
@@ -487,7 +490,7 @@ impl WatchedPath {
 }
 
 impl Watching {
-    /// Puts a path on the list, and returns the number it has there.
+    /// Appends a path to the list, and returns the entry's number.
     fn list(&mut self, hash: u64) -> u32 {
         let number = self.next_number;
         self.next_number = number.wrapping_add(1);
@@ -495,8 +498,8 @@ impl Watching {
         number
     }
 
-    /// Looks at the oldest on the list, if most of it must be gone: at more than come with each watch,
-    /// and never at many.
+    /// Prunes the oldest stale entries if most of the list is stale. Each call checks a few
+    /// entries: more than a new watch adds, but few enough to keep the cost constant.
     fn tidy(&mut self, connection: u64, paths: &Paths) {
         const AT_ONCE: usize = 4;
         const SPARE: usize = 16;
@@ -519,7 +522,7 @@ impl Watching {
 }
 
 impl Listed {
-    /// Whether this entry is about the connection's present watches on this path.
+    /// Returns true if this entry refers to the connection's current watches on this path.
     fn is_of(self, connection: u64, watched: &WatchedPath) -> bool {
         let watch = watched.watchers.get(connection);
         !watch.kinds.is_empty() && watch.number == self.number
@@ -551,7 +554,7 @@ impl Tally {
         true
     }
 
-    /// Accounts for one connection on one path, which had the kinds `old` and now has `new`.
+    /// Updates the counts after one connection's kinds on one path change from `old` to `new`.
     fn change(
         &mut self,
         watched: &mut WatchedPath,
@@ -594,7 +597,7 @@ impl Tally {
     }
 }
 
-/// `None` for the root.
+/// Returns the parent's path, or `None` for the root.
 fn parent_of(path: &str) -> Option<&str> {
     match path.rsplit_once('/')? {
         ("", "") => None,
@@ -603,7 +606,7 @@ fn parent_of(path: &str) -> Option<&str> {
     }
 }
 
-/// Turns sorted pairs into groups by their first half.
+/// Groups sorted pairs by their first element.
 fn grouped<K: PartialEq + Copy, V>(rows: Vec<(K, V)>) -> impl Iterator<Item = (K, Vec<V>)> {
     let mut rows = rows.into_iter().peekable();
     std::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! Why ZooKeeper's files cannot be loaded, and what to do.
+//! Errors from loading ZooKeeper's files, with advice on recovery.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,15 +12,15 @@ use crate::input::InputError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// The system does not let a file or folder be read.
+    /// A file or directory cannot be read.
     #[error("cannot read {}: {source}: give this user access to it, or check the disk", file.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         file: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A file does not hold what ZooKeeper has written.
+    /// A file is corrupt.
     #[error(
         "{} is damaged at byte {offset}: {what}: copy ZooKeeper's data from another server of the ensemble, \
          or from a backup",
@@ -29,12 +29,13 @@ pub enum LoadError {
     Damaged {
         /// The file.
         file: PathBuf,
-        /// Where the damage begins; in a compressed file, in what it decompresses to.
+        /// The byte offset of the damage. For a compressed file, it refers to the decompressed
+        /// data.
         offset: u64,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// A log goes on behind a damaged record.
+    /// A log has intact records after a damaged one.
     #[error(
         "{} is damaged at byte {offset}, and complete transactions follow at byte {next}: copy ZooKeeper's data \
          from another server of the ensemble, or from a backup; or discard the later transactions: truncate \
@@ -44,12 +45,12 @@ pub enum LoadError {
     DamagedWithin {
         /// The log.
         file: PathBuf,
-        /// The damaged record.
+        /// The byte offset of the damaged record.
         offset: u64,
-        /// The next whole one.
+        /// The byte offset of the next intact record.
         next: u64,
     },
-    /// A file holds something that no known version writes.
+    /// A file contains data that no known ZooKeeper version writes.
     #[error(
         "{} contains {what} at byte {offset}, which ZooKeeper 3.4 to 3.9 does not write: run a newer Quorate, or \
          take a snapshot with ZooKeeper 3.9",
@@ -58,7 +59,7 @@ pub enum LoadError {
     Unknown {
         /// The file.
         file: PathBuf,
-        /// Where.
+        /// The byte offset of the unknown data.
         offset: u64,
         /// The version, type or length that is unknown.
         what: String,
@@ -70,27 +71,27 @@ pub enum LoadError {
         file.display()
     )]
     Gap {
-        /// The log behind the gap.
+        /// The log after the gap.
         file: PathBuf,
         /// The last transaction before the gap.
         last: Zxid,
-        /// The first one behind it.
+        /// The first transaction after the gap.
         next: Zxid,
     },
-    /// There are logs, and no snapshot to begin with.
+    /// There are logs, but no snapshot to start from.
     #[error(
         "{} contains no snapshot, and {} does not begin with the first transaction: put the snapshots back; if \
          there never was one, start ZooKeeper once with -Dzookeeper.snapshot.trust.empty=true to write one",
         folder.display(), log.display()
     )]
     NoSnapshot {
-        /// Where snapshots are looked for.
+        /// The directory that was searched for snapshots.
         folder: PathBuf,
         /// The first log.
         log: PathBuf,
     },
-    /// A snapshot is not whole, and the logs do not have all that it had. A server that was far behind its
-    /// leader gets a snapshot, and not the transactions.
+    /// A snapshot is damaged, and the logs do not cover its contents. This can happen on a server
+    /// that fell far behind, because the leader then sends a snapshot instead of transactions.
     #[error(
         "{} is damaged at byte {offset} ({what}), and the transaction logs do not cover its changes after \
          {last}: copy ZooKeeper's data from another server of the ensemble, or from a backup",
@@ -99,14 +100,14 @@ pub enum LoadError {
     SnapshotLost {
         /// The snapshot.
         file: PathBuf,
-        /// Where the damage begins.
+        /// The byte offset at which the damage begins.
         offset: u64,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
-        /// The last transaction before it that is there.
+        /// The last available transaction before the snapshot.
         last: Zxid,
     },
-    /// The snapshot was written while transactions came in, and the logs do not have them all.
+    /// A fuzzy snapshot contains parts of transactions that are missing from the logs.
     #[error(
         "{} is a fuzzy snapshot with parts of transactions up to {newest}, but the transaction logs end with \
          {last}: put the missing logs back, or copy ZooKeeper's data from another server; or start and stop \
@@ -116,20 +117,20 @@ pub enum LoadError {
     LogsTooShort {
         /// The snapshot.
         file: PathBuf,
-        /// The latest transaction that a znode in it names.
+        /// The highest zxid in any of the snapshot's znodes.
         newest: Zxid,
-        /// The last transaction that is there.
+        /// The last available transaction.
         last: Zxid,
     },
-    /// With `dataLogDir` set, snapshots belong into one folder and logs into the other. ZooKeeper does
-    /// not start either.
+    /// With `dataLogDir` set, a snapshot is in the log directory or a log is in the snapshot
+    /// directory. ZooKeeper also refuses to start in this case.
     #[error(
         "{} is in the wrong directory: snapshots belong in dataDir and transaction logs in dataLogDir: set both \
          as they were for ZooKeeper, and move leftover files away",
         file.display()
     )]
     Misplaced {
-        /// One of the files.
+        /// One of the misplaced files.
         file: PathBuf,
     },
 }
@@ -140,11 +141,11 @@ impl LoadError {
         move |source| Self::Io { file, source }
     }
 
-    /// What is wrong with the contents, as seen at `offset`.
+    /// Converts an error from reading `file` at `offset`.
     pub(crate) fn input(file: &Path, offset: u64, error: InputError) -> Self {
         let file = file.to_owned();
         match error {
-            // What the system says has a number; what a decompressor says has none.
+            // Operating system errors have an error code. Decompression errors do not.
             InputError::Io(source) if source.raw_os_error().is_some() => Self::Io { file, source },
             error => Self::Damaged {
                 file,

@@ -1,4 +1,4 @@
-//! Writing a snapshot that ZooKeeper starts from.
+//! Writes a snapshot that ZooKeeper can start from.
 
 use std::borrow::Cow;
 use std::fs::{self, File};
@@ -17,67 +17,69 @@ use crate::folders::{Files, Folders, SUBFOLDER};
 use crate::owner::owner_of;
 use crate::records::{ENDS_FIRST, FileHeader, StoredStat, VERSION, ZnodeEntry};
 
-/// Written at a time.
+/// The size of the write buffer, in bytes.
 const BUFFER: usize = 256 * 1024;
 
-/// Znodes from one report of progress to the next.
+/// The number of znodes between progress reports.
 const STEP: u64 = 8192;
 
-/// What `DigestCalculator` of ZooKeeper 3.6 to 3.9 calls its way of counting.
+/// The digest algorithm version that `DigestCalculator` reports in ZooKeeper 3.6 to 3.9.
 const DIGEST_VERSION: i32 = 2;
 
-/// What was written.
+/// The result of an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exported {
     /// The snapshot.
     pub file: PathBuf,
-    /// The last transaction that is in it.
+    /// The last transaction in the snapshot.
     pub last_zxid: Zxid,
-    /// How many znodes it has.
+    /// The number of znodes.
     pub znodes: u64,
-    /// How many sessions it has.
+    /// The number of sessions.
     pub sessions: u64,
-    /// Sessions whose password is not the one that ZooKeeper expects: their clients will have to
-    /// open new ones.
+    /// The number of sessions whose password ZooKeeper will not accept. Their clients must open new
+    /// sessions.
     pub lost_sessions: u64,
-    /// TTL znodes. ZooKeeper deletes them at its start, unless it runs with
+    /// The number of TTL znodes. ZooKeeper deletes them at startup unless it runs with
     /// `-Dzookeeper.extendedTypesEnabled=true`.
     pub ttl_znodes: u64,
 }
 
-/// Why there is no snapshot.
+/// Why an export failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExportError {
-    /// The system refuses.
+    /// A file or directory cannot be written.
     #[error("cannot write {}: {source}: give this user access to it, or free some disk space", file.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         file: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Whatever is there is not touched.
+    /// The target directory is not empty. Its contents are left untouched.
     #[error("{} is not empty: specify another directory", folder.display())]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
     },
-    /// A path or data longer than ZooKeeper's format can say.
+    /// A znode's path or data is too long for ZooKeeper's format.
     #[error("{path} cannot be represented in ZooKeeper's format: {error}")]
     TooLong {
         /// The znode.
         path: String,
-        /// What does not fit.
+        /// The encoding error.
         error: jute::Error,
     },
 }
 
-/// Writes a snapshot that Apache ZooKeeper 3.5 to 3.9 starts from, sessions included, into
-/// `version-2` below `folder`, with the epochs beside it. That makes `folder` a `dataDir`; `dataLogDir`,
-/// if there is one, must be empty. `progress` is told how many znodes of how many have been written.
+/// Writes a snapshot, including sessions, that Apache ZooKeeper 3.5 to 3.9 can start from.
 ///
-/// Where more than 2^31 children were created below one znode, ZooKeeper's counter stands at its end.
+/// The snapshot and the epoch files go into `version-2` under `folder`, which can then serve as
+/// `dataDir`. A separate `dataLogDir` must be empty. `progress` is called with the number of znodes
+/// written so far and the total.
+///
+/// If more than 2^31 children were created under one znode, ZooKeeper's counter saturates.
 ///
 /// # Errors
 ///
@@ -118,7 +120,7 @@ pub fn export(
         Ok(Exported { file, ..figures })
     });
     if exported.is_err() {
-        // It would only be in the way of the next attempt.
+        // A leftover file would block the next attempt.
         let _ = fs::remove_file(&unfinished);
     }
     exported
@@ -126,11 +128,12 @@ pub fn export(
 
 /// Returns true if the directories hold only what [`export`] wrote, with no sign that ZooKeeper has run on it.
 ///
-/// A member of an ensemble raises its epoch. A standalone server rewrites the snapshot, since 3.6 with a digest at its end.
+/// ZooKeeper leaves one of two signs: an ensemble member raises its epoch, and a standalone server
+/// rewrites the snapshot, since 3.6 with a trailing digest.
 pub fn is_unused_export(folders: &Folders) -> bool {
-    /// After the file's header and the number of sessions.
+    /// The offset after the file header and the session count.
     const FIRST_SESSION_AT: u64 = 20;
-    /// The path that ends the znodes, which only the checksum and the same path follow.
+    /// The path that terminates the znode list. Only the checksum and the same path follow it.
     const LAST_PATH: [u8; 5] = *b"\0\0\0\x01/";
     const LAST_PATH_FROM_END: u64 = 18;
     let check = || {
@@ -150,16 +153,18 @@ pub fn is_unused_export(folders: &Folders) -> bool {
     check().unwrap_or(false)
 }
 
-/// Writes a snapshot to a new file, as ZooKeeper 3.9 sends it over HTTP, and takes it for `restore`: with the last
-/// zxid at its end, as there is no name to say it. ZooKeeper also starts from such a file, but version 3.9 not with
-/// `digest.enabled=false`.
+/// Writes a snapshot to a new file, in the format that ZooKeeper 3.9 serves over HTTP and accepts
+/// for `restore`.
+///
+/// The last zxid is appended, because no file name carries it. ZooKeeper can also start from such a
+/// file, except version 3.9 with `digest.enabled=false`.
 ///
 /// # Errors
 ///
 /// [`ExportError`]; the file may be there, and is of no use.
 pub fn export_for_restore(state: &StateView, file: &Path) -> Result<Exported, ExportError> {
     let (mut out, exported) = write(state, None, file, &|_, _| {})?;
-    // None was calculated, so ZooKeeper compares none.
+    // An empty digest, which ZooKeeper does not verify.
     out.put("/", &(0_i64, DIGEST_VERSION, 0_i64))?;
     out.seal()?;
     out.put("/", &exported.last_zxid.0)?;
@@ -173,7 +178,8 @@ fn failed(file: &Path) -> impl FnOnce(io::Error) -> ExportError {
     move |source| ExportError::Io { file, source }
 }
 
-/// Writes all that every version reads. `extra` is a session, and its timeout in milliseconds.
+/// Writes the part of a snapshot that every ZooKeeper version reads. `extra` is an additional
+/// session's ID and its timeout in milliseconds.
 fn write<'a>(
     state: &StateView,
     extra: Option<(i64, i32)>,
@@ -181,7 +187,7 @@ fn write<'a>(
     progress: &dyn Fn(u64, u64),
 ) -> Result<(Output<'a>, Exported), ExportError> {
     let mut options = File::options();
-    // A snapshot has all data, whatever the ACLs are.
+    // Restrict access, because a snapshot exposes all data regardless of ACLs.
     options.write(true).create_new(true).mode(0o640);
     let mut out = Output {
         file: options.open(file).map_err(failed(file))?,
@@ -218,7 +224,7 @@ fn write<'a>(
     }
     out.put("/", &count(state.acls().count()))?;
     for (id, acl) in state.acls() {
-        // ZooKeeper knows no inheritance, and would let nobody in by such an entry.
+        // ZooKeeper has no ACL inheritance, so such an entry would grant no access as it is.
         let plain = |entry: &Acl| AclEntry::new(entry.perms, entry.grantee().0, entry.grantee().1);
         let entries: Vec<AclEntry> = acl.iter().map(plain).collect();
         out.put("/", &(number(id), entries))?;
@@ -232,7 +238,7 @@ fn write<'a>(
         }
         out.put(path, &entry(path, znode))
     })?;
-    // The last path.
+    // The path `/` terminates the znode list.
     out.put("/", "/")?;
     out.seal()?;
     Ok((out, exported))
@@ -240,7 +246,7 @@ fn write<'a>(
 
 fn entry<'a>(path: &'a str, znode: &StoredZnode<'a>) -> ZnodeEntry<'a> {
     ZnodeEntry {
-        // The root's path is empty here.
+        // Snapshots store the root's path as an empty string.
         path: Cow::Borrowed(if path == "/" { "" } else { path }),
         data: znode.data,
         acl: number(znode.acl),
@@ -258,7 +264,7 @@ fn entry<'a>(path: &'a str, znode: &StoredZnode<'a>) -> ZnodeEntry<'a> {
     }
 }
 
-/// ZooKeeper counts its ACLs from 1.
+/// ZooKeeper numbers its ACLs from 1.
 fn number(acl: AclId) -> i64 {
     i64::from(acl.number()) + 1
 }
@@ -296,7 +302,7 @@ impl Output<'_> {
         Ok(())
     }
 
-    /// The checksum of everything so far.
+    /// Appends the checksum of everything written so far.
     fn seal(&mut self) -> Result<(), ExportError> {
         self.flush()?;
         let checksum = i64::from(self.checksum.finish());

@@ -1,4 +1,4 @@
-//! The newest whole snapshot, and the logs from there on.
+//! Loads ZooKeeper's newest intact snapshot and replays the transaction logs after it.
 
 use std::path::PathBuf;
 
@@ -14,61 +14,62 @@ use crate::progress::Progress;
 use crate::records::{Change, TxnHeader, kind};
 use crate::snapshot::{self, Loaded};
 
-/// What the files of one server say, without the data: enough to compare servers as ZooKeeper's
-/// election does, by epoch and zxid.
+/// The position that one server's files have reached. This is enough to compare servers by epoch
+/// and zxid, as ZooKeeper's election does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// The last transaction that this server has.
     pub last_zxid: Zxid,
     /// The epoch of the last leader that this server has followed.
     pub current_epoch: i64,
-    /// The latest epoch in which this server has promised to follow nobody older.
+    /// The highest epoch that this server has accepted. It follows no leader of an older epoch.
     pub accepted_epoch: i64,
-    /// The snapshot to begin with; `None` if the logs have everything.
+    /// The snapshot to start from, or `None` if the logs contain the whole history.
     pub snapshot: Option<PathBuf>,
 }
 
-/// A state as ZooKeeper has left it, with figures for whoever looks on.
+/// The state restored from ZooKeeper's files, with statistics for reporting.
 #[derive(Debug)]
 pub struct Restored {
-    /// Its last zxid is ZooKeeper's.
+    /// The restored state, whose last zxid is ZooKeeper's.
     pub state: State,
-    /// What [`summarize`] would have said.
+    /// The summary of the files, as [`summarize`] reports it.
     pub summary: Summary,
-    /// Sessions that are open.
+    /// The number of open sessions.
     pub sessions: u64,
-    /// Znodes, the root and those of `/zookeeper` included.
+    /// The number of znodes, including the root and those under `/zookeeper`.
     pub znodes: u64,
-    /// Bytes of paths and data.
+    /// The total size of paths and data, in bytes.
     pub bytes: u64,
-    /// Transactions that came after the snapshot.
+    /// The number of transactions replayed after the snapshot.
     pub transactions: u64,
-    /// The last log, and where it ends in a transaction that was never written to its end.
+    /// The last log and the offset of its partially written final transaction, if it has one.
     pub torn: Option<(PathBuf, u64)>,
-    /// ZooKeeper runs, and writes: this is what it had when its log was read.
+    /// Whether ZooKeeper is still writing. If so, the state is as of when its log was read.
     pub is_growing: bool,
-    /// Newer snapshots that are not whole. The logs have what was in them.
+    /// Newer snapshots that were skipped as damaged. The logs cover their contents.
     pub passed_over: Vec<PassedOver>,
-    /// What is wrong with the files of the epochs, if so. The summary has the epoch of the last transaction
-    /// then: enough for a server alone, and too little to compare it with others.
+    /// The error from reading the epoch files, if any. The summary then uses the epoch of the last
+    /// transaction, which suffices for a standalone server but not for comparing it with peers.
     pub epochs_lost: Option<LoadError>,
 }
 
-/// A snapshot that was not used.
+/// A damaged snapshot that was skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PassedOver {
     /// The snapshot.
     pub file: PathBuf,
-    /// Where the damage begins.
+    /// The byte offset at which the damage begins.
     pub offset: u64,
-    /// What is wrong with it.
+    /// A description of the damage.
     pub what: String,
     zxid: Zxid,
 }
 
-/// Loads the newest whole snapshot and replays the logs after it, as a starting ZooKeeper does. `None`:
-/// there are no data of ZooKeeper's. It only reads. `progress` is told how many bytes of how many have
-/// been read.
+/// Loads the newest intact snapshot and replays the logs after it, as ZooKeeper does at startup.
+///
+/// Returns `None` if there is no ZooKeeper data. No file is modified. `progress` is called with the
+/// bytes read so far and the total.
 ///
 /// # Errors
 ///
@@ -114,7 +115,7 @@ pub fn load(folders: &Folders, progress: &dyn Fn(u64, u64)) -> Result<Option<Res
         replay.log(file, &progress)?;
     }
     let last = replay.last;
-    // Nothing comes after the end.
+    // Fail if a skipped snapshot is newer than the end of the logs.
     replay.reach(Zxid(i64::MAX))?;
     let builder = replay.builder;
     if let Some(snapshot) = snapshot {
@@ -160,8 +161,8 @@ pub fn load(folders: &Folders, progress: &dyn Fn(u64, u64)) -> Result<Option<Res
     }))
 }
 
-/// Finds out how far a server's files go, from the names of its files and its last log alone. What is
-/// damaged elsewhere is left to [`load`].
+/// Determines how far a server's files reach, without loading them. Only the last log is read in
+/// full, so damage elsewhere is left for [`load`] to detect.
 ///
 /// # Errors
 ///
@@ -196,7 +197,8 @@ pub fn summarize(folders: &Folders) -> Result<Option<Summary>, LoadError> {
     }))
 }
 
-/// The highest zxid that a file is named after: ZooKeeper has got there at least. Nothing is read.
+/// Returns the highest zxid in any file name, which is a lower bound on ZooKeeper's last zxid. No
+/// file contents are read.
 ///
 /// # Errors
 ///
@@ -207,10 +209,12 @@ pub fn newest_file(folders: &Folders) -> Result<Option<Zxid>, LoadError> {
     Ok(all.map(|file| file.zxid).max())
 }
 
-/// When a client last changed a znode after `zxid`, in milliseconds since 1970. `None` if the logs have no such write.
+/// Returns when a client last changed a znode after `zxid`, in milliseconds since the Unix epoch,
+/// or `None` if the logs have no such write.
 ///
-/// If no file reaches back to `zxid`, or a log is missing, such writes may be in a snapshot alone. Then any later transaction
-/// counts, and a snapshot without one counts as the latest write possible.
+/// If no file reaches back to `zxid`, or a log is missing, such writes may exist only in a
+/// snapshot. Any later transaction then counts as a write, and if there is none, the result is
+/// `i64::MAX`.
 ///
 /// # Errors
 ///
@@ -241,16 +245,18 @@ pub fn last_write_ms(folders: &Folders, zxid: Zxid) -> Result<Option<i64>, LoadE
             }
         }
     }
-    // A snapshot at the beginning of an epoch needs no transaction.
+    // A snapshot taken at the start of an epoch has no corresponding transaction.
     let is_unlogged = |it: &DataFile| it.zxid > reached && it.zxid.0 & 0xffff_ffff != 0;
     has_gap |= files.snapshots.iter().any(is_unlogged);
     Ok(last.or(has_gap.then_some(i64::MAX)))
 }
 
-/// Returns true if ZooKeeper has used `dataDir`, and its logs may be in another directory, because `dataLogDir` has none.
+/// Returns true if ZooKeeper has used `dataDir` but `dataLogDir` has no logs, which suggests that
+/// they are in another directory.
 ///
-/// Only two things explain that there is no log: an export on which ZooKeeper has not run, and a tree that is not `is_used` in a
-/// server whose separate `dataLogDir` ZooKeeper has initialised.
+/// Logs are legitimately absent in only two cases: an export that ZooKeeper has not run on, and an
+/// unused tree (`is_used` is false) on a server whose separate `dataLogDir` ZooKeeper has
+/// initialised.
 ///
 /// # Errors
 ///
@@ -286,13 +292,15 @@ fn bytes_to_read(files: &Files) -> u64 {
         .sum()
 }
 
-/// Whether a server died when it wrote its first snapshot, of a tree without anything in it.
+/// Returns true if there are no files, or the server crashed while writing its first, empty
+/// snapshot.
 fn has_nothing(files: &Files) -> bool {
     files.logs.is_empty() && files.snapshots.iter().all(|file| file.zxid == Zxid::ZERO)
 }
 
-/// Without a snapshot, the logs have to begin with the first transaction there ever was. Followers of
-/// version 3.4 leave that behind, and servers that died when they wrote their first snapshot.
+/// Returns the initial state, provided that the logs begin with the very first transaction. Logs
+/// without a snapshot are left by version 3.4 followers, and by servers that crashed while writing
+/// their first snapshot.
 fn from_the_beginning(files: &Files, passed_over: &[PassedOver]) -> Result<Loaded, LoadError> {
     let first = files.logs.first();
     if first.is_some_and(|log| log.zxid.0 == 1 || log.zxid.0 == (1 << 32) + 1) {
@@ -312,11 +320,11 @@ fn from_the_beginning(files: &Files, passed_over: &[PassedOver]) -> Result<Loade
     })
 }
 
-/// A state on its way through the logs.
+/// The state of a log replay.
 struct Replay<'a> {
     builder: StateBuilder,
     last: Zxid,
-    /// Snapshots that the logs have to make up for.
+    /// Skipped snapshots, whose contents the logs must cover.
     passed_over: &'a [PassedOver],
     transactions: u64,
     torn: Option<(PathBuf, u64)>,
@@ -342,7 +350,7 @@ impl Replay<'_> {
                 });
             }
             is_first = false;
-            // Either in the snapshot, or written twice.
+            // The transaction is already in the snapshot, or was logged twice.
             if header.zxid <= self.last {
                 continue;
             }
@@ -362,8 +370,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Before the next transaction: a snapshot that lies between it and the last one had transactions
-    /// that this server has never logged.
+    /// Fails if a skipped snapshot lies between the last transaction and `next`. Such a snapshot
+    /// contained transactions that this server never logged.
     fn reach(&self, next: Zxid) -> Result<(), LoadError> {
         let between = |snapshot: &&PassedOver| self.last < snapshot.zxid && snapshot.zxid < next;
         match self.passed_over.iter().find(between) {
@@ -378,8 +386,9 @@ impl Replay<'_> {
     }
 }
 
-/// Whether no file is missing between two that end and begin with these. A new leader counts from 1.
-/// Within a file ZooKeeper may leave out numbers, of requests that it failed to process.
+/// Returns true if no file is missing between one that ends with `last` and one that begins with
+/// `next`. A new leader counts from 1. Within a file, ZooKeeper may skip the zxids of requests that
+/// it failed to process.
 fn follows(last: Zxid, next: Zxid) -> bool {
     let counter = next.0 & 0xffff_ffff;
     next.0 <= last.0.saturating_add(1) || (epoch_of(next) > epoch_of(last) && counter == 1)

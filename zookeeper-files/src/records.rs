@@ -1,4 +1,4 @@
-//! The records in ZooKeeper's files, as `zookeeper.jute` has them.
+//! The records in ZooKeeper's files, as defined in `zookeeper.jute`.
 
 use std::borrow::Cow;
 
@@ -6,12 +6,14 @@ use quorate_protocol::{Acl, AclEntry, Id, SessionId, Zxid, jute};
 use quorate_state::ZnodeKind;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// What every version from 3.0 on writes into the header of a file.
+/// The format version in file headers since ZooKeeper 3.0.
 pub(crate) const VERSION: i32 = 2;
 
-/// A session that exists only in exports, and expires at once: no server has the number 0. A new leader of
-/// ZooKeeper's tells clients a higher zxid than any before, even if nobody writes. With the end of this session it
-/// writes, so that its files say that it has gone on.
+/// A session that exists only in exports and expires immediately. Its ID cannot collide, because no
+/// server has the ID 0.
+///
+/// A new ZooKeeper leader reports a higher zxid to clients even if there are no writes. Expiring
+/// this session forces a write, so that ZooKeeper's files show that it has advanced.
 pub(crate) const ENDS_FIRST: i64 = i64::from_be_bytes(*b"\0Quorate");
 
 /// The first 16 bytes of every file.
@@ -36,14 +38,14 @@ pub(crate) struct StoredStat {
     pub(crate) ctime: i64,
     pub(crate) mtime: i64,
     pub(crate) version: i32,
-    /// Counts the children that were created, unlike what clients see.
+    /// The number of children ever created, which differs from the `cversion` that clients see.
     pub(crate) cversion: i32,
     pub(crate) aversion: i32,
     pub(crate) owner: i64,
     pub(crate) pzxid: Zxid,
 }
 
-/// A znode of a snapshot.
+/// A znode in a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ZnodeEntry<'a> {
     #[serde(borrow)]
@@ -55,11 +57,11 @@ pub(crate) struct ZnodeEntry<'a> {
 }
 
 impl ZnodeEntry<'_> {
-    /// What follows the data: the number of the ACL, and the stat.
+    /// The size of the fields after the data: the ACL number and the stat.
     pub(crate) const TAIL_BYTES: usize = 8 + 60;
 }
 
-/// Without this, serde takes a slice for a vector of numbers.
+/// Serializes `data` as a byte buffer. By default, serde treats a slice as a sequence of numbers.
 fn buffer<S: Serializer>(data: &Option<&[u8]>, serializer: S) -> Result<S::Ok, S::Error> {
     match data {
         Some(data) => serializer.serialize_bytes(data),
@@ -67,7 +69,7 @@ fn buffer<S: Serializer>(data: &Option<&[u8]>, serializer: S) -> Result<S::Ok, S
     }
 }
 
-/// What every transaction begins with.
+/// The header of every transaction.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct TxnHeader {
     pub(crate) session: i64,
@@ -81,10 +83,10 @@ impl TxnHeader {
     pub(crate) const BYTES: usize = 32;
 }
 
-/// The digest of the tree behind a transaction, since 3.6.
+/// The size of the tree digest that follows a transaction since ZooKeeper 3.6.
 const DIGEST_BYTES: usize = 12;
 
-/// Numbers of `ZooDefs.OpCode`, internal ones included.
+/// The values of `ZooDefs.OpCode`, including internal ones.
 pub(crate) mod kind {
     pub(crate) const CREATE: i32 = 1;
     pub(crate) const DELETE: i32 = 2;
@@ -121,13 +123,13 @@ pub(crate) mod kind {
     }
 }
 
-/// What a transaction does.
+/// The effect of a transaction.
 #[derive(Debug)]
 pub(crate) enum Change<'a> {
     OpenSession {
         timeout_ms: i32,
     },
-    /// Since 3.6 with the ephemerals that go with it.
+    /// Since ZooKeeper 3.6, the record lists the session's ephemerals.
     CloseSession {
         ephemerals: Vec<Cow<'a, str>>,
     },
@@ -151,13 +153,13 @@ pub(crate) enum Change<'a> {
         acl: Vec<Acl>,
         version: i32,
     },
-    /// In the order of the list; none if one of them has failed.
+    /// The operations of a successful multi, in order. A failed multi is `Nothing`.
     Multi(Vec<Self>),
-    /// A refused request, or a condition that held.
+    /// A rejected request, or a check that passed.
     Nothing,
 }
 
-/// Why the bytes of a transaction say nothing.
+/// Why a transaction cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TxnError {
     #[error("cannot decode a transaction: {0}")]
@@ -171,7 +173,7 @@ pub(crate) enum TxnError {
 }
 
 impl TxnError {
-    /// Whether a later version may have written this, and not a failing disk.
+    /// Returns true if the cause may be a newer ZooKeeper version rather than corruption.
     pub(crate) fn is_unknown(&self) -> bool {
         matches!(self, Self::Kind(_) | Self::Longer { .. })
     }
@@ -217,7 +219,7 @@ struct SubTxn<'a> {
     data: Option<&'a [u8]>,
 }
 
-/// Reads one transaction of a log.
+/// Decodes one transaction from a log.
 pub(crate) fn transaction(bytes: &[u8]) -> Result<(TxnHeader, Change<'_>), TxnError> {
     let mut rest = bytes;
     let header: TxnHeader = jute::decode_next(&mut rest)?;
@@ -255,7 +257,7 @@ fn multi<'a>(header: &TxnHeader, rest: &mut &'a [u8]) -> Result<Change<'a>, TxnE
     Ok(Change::Multi(changes?))
 }
 
-/// A change of the tree, alone or in a multi.
+/// Decodes a change to the tree, either standalone or within a multi.
 fn change<'a>(header: &TxnHeader, kind: i32, rest: &mut &'a [u8]) -> Result<Change<'a>, TxnError> {
     Ok(match kind {
         kind::CREATE | kind::CREATE2 => {
@@ -322,8 +324,8 @@ fn create(znode: NewZnode<'_>, kind: ZnodeKind, cversion: i32) -> Change<'_> {
     }
 }
 
-/// The end of a session may have a list of paths behind it, the digest of the tree, both, or
-/// neither. A digest does not look like paths.
+/// Decodes the ephemeral paths of a close-session record. The header may be followed by a path
+/// list, a tree digest, both or neither. A digest does not decode as a valid path list.
 fn ephemerals<'a>(rest: &mut &'a [u8]) -> Vec<Cow<'a, str>> {
     let mut behind = *rest;
     let paths: Result<Vec<PathOnly<'a>>, _> = jute::decode_next(&mut behind);
@@ -339,7 +341,7 @@ fn ephemerals<'a>(rest: &mut &'a [u8]) -> Vec<Cow<'a, str>> {
     }
 }
 
-/// The stored cversion counts creations, in 32 bits.
+/// Converts a stored `cversion`, which is an unsigned 32-bit count of child creations.
 pub(crate) fn created(cversion: i32) -> u64 {
     cversion.cast_unsigned().into()
 }

@@ -1,7 +1,8 @@
-//! Reading one snapshot.
+//! Reads a ZooKeeper snapshot.
 //!
-//! `FileHeader | sessions | ACLs | znodes | "/" | seal`, and since 3.6 the digest of the tree, since
-//! 3.9 the last zxid, each with a seal of its own. A seal is the Adler-32 of everything before it.
+//! The layout is `FileHeader | sessions | ACLs | znodes | "/" | seal`. Version 3.6 appends the tree
+//! digest and 3.9 the last zxid, each with its own seal. A seal is the Adler-32 checksum of
+//! everything before it.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -23,15 +24,15 @@ mod snappy;
 /// A seal is a checksum in eight bytes and the path `/`.
 const SEAL_BYTES: usize = 8 + 5;
 
-/// Znodes without an ACL of their own name this one, which the list of ACLs leaves out.
+/// The number of the open ACL, which the snapshot's ACL list omits.
 const OPEN_ACL: i64 = -1;
 
-/// What was read; without a snapshot, the state at birth.
+/// The contents of a snapshot. The default is the initial state, for use without a snapshot.
 #[derive(Default)]
 pub(crate) struct Loaded {
     pub(crate) builder: StateBuilder,
-    /// ACLs that znodes name and the snapshot has not: those znodes were created, or given the ACL,
-    /// while it was written, and the log says so again.
+    /// ACLs that znodes refer to but the snapshot lacks. Those znodes were created, or given the
+    /// ACL, while the snapshot was being written, and replaying the log repairs them.
     pub(crate) missing_acls: HashMap<i64, AclId>,
 }
 
@@ -43,7 +44,7 @@ struct Reader<R> {
     missing_acls: HashMap<i64, AclId>,
 }
 
-/// What may be wrong within a snapshot.
+/// An error in a snapshot's contents.
 #[derive(Debug, thiserror::Error)]
 enum Problem {
     #[error(transparent)]
@@ -97,8 +98,8 @@ pub(crate) fn read(file: &DataFile, progress: &Progress<'_>) -> Result<Loaded, L
     }
 }
 
-/// Whether the file ends like a snapshot, or begins like a compressed one: a quick look, as ZooKeeper
-/// takes it.
+/// Returns true if the file ends like a snapshot, or begins like a compressed one. ZooKeeper makes
+/// the same quick check.
 pub(crate) fn seems_whole(file: &DataFile) -> Result<bool, LoadError> {
     let look = || -> io::Result<bool> {
         let mut contents = File::open(&file.path)?;
@@ -166,7 +167,7 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    /// Adds the next znode. `false`: that was the last one.
+    /// Adds the next znode. Returns false at the end of the list.
     fn znode(&mut self) -> Result<bool, Problem> {
         let bytes = self.length_of_znode()?;
         let record = self.input.exactly(bytes)?;
@@ -203,8 +204,8 @@ impl<R: Read> Reader<R> {
         Ok(true)
     }
 
-    /// The path says how long it is, and so does the data behind it. The last path is `/`, and has
-    /// nothing behind it.
+    /// Returns the size of the next record, from the length prefixes of its path and data. The
+    /// terminator is the path `/` alone.
     fn length_of_znode(&mut self) -> Result<usize, Problem> {
         let length = |four: &[u8]| -> Result<usize, Problem> {
             match jute::decode::<i32>(four).map_err(InputError::Jute)? {
@@ -230,9 +231,9 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    /// What later versions have added. Nothing in it is needed, but the seals are checked.
+    /// Reads the sections that later versions append. Only their seals matter.
     fn trailer(&mut self) -> Result<(), Problem> {
-        /// More than all of it.
+        /// An upper bound on the trailer's size.
         const MAX: usize = 4096;
         const LAST_ZXID: usize = 8 + SEAL_BYTES;
         let left = self.input.peek(MAX).map_err(InputError::Io)?.len();
@@ -259,7 +260,8 @@ impl<R: Read> Reader<R> {
     }
 }
 
-/// Stands for an ACL that is not there. It lets nobody in, and has to be gone when the log ends.
+/// Returns a stand-in for a missing ACL. It grants no access, and must be unused by the end of the
+/// log.
 fn placeholder(number: i64) -> Vec<Acl> {
     let id = Id::new("missing", number.to_string());
     vec![Acl::accepted_elsewhere(Perms(0), id)]

@@ -1,9 +1,10 @@
-//! The queue in which requests wait for the session's task, in the order in which they were made.
+//! The FIFO queue in which requests wait for the session's task.
 //!
-//! A request takes its place when it is made, not when its future is first polled. The queue is
-//! bounded, in requests and in bytes, counted from joining until the answer. A request beyond the
-//! bound keeps its place but not its bytes: those stay with the caller's future ("parked") until
-//! there is room, so that an awaiting caller is held up, and dropping the future frees them.
+//! A request is queued when it is made, not when its future is first polled. The queue is bounded
+//! in requests and in bytes, and a request counts from admission until its response. A request
+//! beyond the bound is "parked": it keeps its position, but its bytes stay with the caller's future
+//! until there is capacity. This applies backpressure to an awaiting caller, and dropping the
+//! future frees the bytes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::error::{Error, Target};
 use crate::sasl::LoginFault;
 use crate::watch::registry::{Interest, WatcherId};
 
-/// The size of a call in the queue beside its body, in bytes: about that of its records.
+/// The approximate size of a queued call's bookkeeping, in bytes, in addition to its body.
 const CALL_OVERHEAD: usize = 256;
 
 /// Limits on a client's queued and in-flight requests. At either limit, callers wait.
@@ -43,27 +44,27 @@ impl Default for Limits {
     }
 }
 
-/// A request on its way, and where its answer goes.
+/// A pending request and the channel for its response.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) target: Target,
     pub(crate) op: OpCode,
-    /// Without the header.
+    /// The encoded request, without its header.
     pub(crate) body: Bytes,
-    /// How long it waits for a connection, from when it was made or its connection was lost. `None`:
-    /// it fails as soon as there is none.
+    /// How long the call waits for a connection, from when it was made or its connection was lost.
+    /// With `None`, it fails as soon as there is no connection.
     pub(crate) wait_limit: Option<Duration>,
-    /// When it fails unless it could be sent before, while there is no connection.
+    /// The deadline at which the call fails if it is still waiting for a connection.
     pub(crate) send_by: Option<Instant>,
     /// Whether it was sent on an earlier connection.
     pub(crate) was_sent: bool,
-    /// Whether it may be sent again when it is not known whether it was applied.
+    /// Whether the call may be resent if its outcome is unknown.
     pub(crate) may_repeat: bool,
-    /// Whether it is sent to Quorate only: other servers would end the connection.
+    /// Whether the call may be sent only to Quorate. Other servers would close the connection.
     pub(crate) is_extension: bool,
     /// The watch to register if it succeeds.
     pub(crate) interest: Option<Interest>,
-    /// `None` if no caller waits for the answer.
+    /// `None` if no caller waits for the response.
     pub(crate) reply: Option<oneshot::Sender<Result<Answer, Error>>>,
 }
 
@@ -72,25 +73,25 @@ impl Call {
         CALL_OVERHEAD + self.body.len()
     }
 
-    /// Whether the caller has gone.
+    /// Returns true if the caller has stopped waiting.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.reply.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 
-    /// Whether it was to be sent by now.
+    /// Returns true if the call may no longer wait for a connection.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
         self.send_by.is_none_or(|send_by| send_by <= now)
     }
 
     pub(crate) fn answer(self, answer: Result<Answer, Error>) {
         if let Some(reply) = self.reply {
-            // The caller may have gone.
+            // The caller may have stopped waiting.
             reply.send(answer).ok();
         }
     }
 }
 
-/// The body behind a header with the error code 0.
+/// A successful response.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) body: Bytes,
@@ -99,11 +100,11 @@ pub(crate) struct Answer {
     pub(crate) repeated: bool,
 }
 
-/// An order to the session's task.
+/// A command for the session's task.
 #[derive(Debug)]
 pub(crate) enum Work {
     Call(Call),
-    /// A watcher has gone.
+    /// A watcher was dropped.
     Unwatch(WatcherId),
     /// Authenticates, now and on every later connection.
     Authenticate {
@@ -115,16 +116,16 @@ pub(crate) enum Work {
     Close(Closing),
 }
 
-/// How to end the task. Of two requests the greater counts.
+/// How to end the task. If both are requested, the greater takes precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Closing {
-    /// Without the session: another process will go on with it.
+    /// End only the task, leaving the session for another process to resume.
     Task,
-    /// With the session.
+    /// Close the session as well.
     Session,
 }
 
-/// Calls that hold no room in the queue any more.
+/// The queue capacity freed by completed calls.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Released {
     requests: usize,
@@ -162,14 +163,14 @@ impl Over {
     }
 }
 
-/// See the module.
+/// The queue of a session's pending requests. See the module documentation.
 #[derive(Debug)]
 pub(crate) struct RequestQueue {
     limits: Limits,
     state: Mutex<State>,
-    /// There is work.
+    /// Wakes the task when there is work.
     work: Notify,
-    /// The number of callers that want the lease kept as far ahead as can be.
+    /// The number of callers that want the lease extended as far as possible.
     lease_keepers: AtomicUsize,
     pub(crate) locks: LocksInUse,
 }
@@ -177,15 +178,15 @@ pub(crate) struct RequestQueue {
 #[derive(Debug, Default)]
 struct State {
     work: VecDeque<Work>,
-    /// Of calls in the queue, or taken and not answered yet.
+    /// Totals for the calls that are queued or in flight.
     requests: usize,
     bytes: usize,
-    /// In the order of their places; those whose caller has gone are empty.
+    /// Parked calls in FIFO order. The slot of a cancelled call is empty.
     parked: VecDeque<Arc<Parked>>,
-    /// How many of them are known to be empty.
+    /// The number of slots in `parked` that are known to be empty.
     empty: usize,
     over: Option<Over>,
-    /// The end was requested: calls in the queue are done, and no more are accepted.
+    /// Whether a close was requested. Queued calls still complete, but new ones are rejected.
     closing: bool,
 }
 
@@ -204,7 +205,8 @@ impl RequestQueue {
         }
     }
 
-    /// See [`crate::Client::keep_lease`]. The task is woken: its next heartbeat is due earlier.
+    /// See [`crate::Client::keep_lease`]. Wakes the task, because its next heartbeat is now due
+    /// earlier.
     pub(crate) fn keep_lease(&self) {
         self.lease_keepers.fetch_add(1, Ordering::Relaxed);
         self.work.notify_one();
@@ -219,8 +221,8 @@ impl RequestQueue {
         self.lease_keepers.load(Ordering::Relaxed) > 0
     }
 
-    /// Gives a call its place. `Some` while it is parked: it must be handed to [`RequestQueue::forget`] if
-    /// its caller goes away.
+    /// Enqueues a call. Returns `Some` if it was parked, in which case the handle must be passed to
+    /// [`RequestQueue::forget`] if the caller is cancelled.
     pub(crate) fn join(&self, call: Call) -> Option<Arc<Parked>> {
         let mut state = self.state.lock();
         let closing = state.closing.then_some(Over::Closed);
@@ -241,8 +243,8 @@ impl RequestQueue {
         None
     }
 
-    /// Adds work that is no call. It counts for nothing: there is at most one of it for each thing
-    /// that somebody holds.
+    /// Enqueues work other than a call. It does not count against the limits, because there is at
+    /// most one such item per handle that the application holds.
     pub(crate) fn add(&self, work: Work) {
         let mut state = self.state.lock();
         if let Some(over) = state.over {
@@ -259,7 +261,7 @@ impl RequestQueue {
         self.work.notify_one();
     }
 
-    /// Frees a parked call, and gives up its place.
+    /// Frees a parked call and gives up its position.
     pub(crate) fn forget(&self, parked: &Parked) {
         let call = parked.0.lock().take();
         if call.is_none() {
@@ -267,12 +269,12 @@ impl RequestQueue {
         }
         let mut state = self.state.lock();
         state.empty += 1;
-        // Each removal is paid for by as many that came before.
+        // Compact only when most slots are empty, which keeps the amortized cost constant.
         if state.empty > state.parked.len() / 2 {
             state.parked.retain(|parked| parked.0.lock().is_some());
             state.empty = 0;
         }
-        // It may have been the one that was too large for what room there is.
+        // The removed call may have been blocking smaller ones behind it.
         self.admit_parked(state);
     }
 
@@ -281,7 +283,7 @@ impl RequestQueue {
         self.work.notified().await;
     }
 
-    /// Takes all work there is.
+    /// Moves all queued work to `into`.
     pub(crate) fn take(&self, into: &mut VecDeque<Work>) {
         let mut state = self.state.lock();
         if into.is_empty() {
@@ -291,7 +293,7 @@ impl RequestQueue {
         }
     }
 
-    /// Makes room: so many calls were answered.
+    /// Releases the capacity of completed calls.
     pub(crate) fn release(&self, released: Released) {
         if released.requests == 0 {
             return;
@@ -302,7 +304,7 @@ impl RequestQueue {
         self.admit_parked(state);
     }
 
-    /// Lets those in for which there is room.
+    /// Admits parked calls, in order, while there is capacity.
     fn admit_parked(&self, mut state: MutexGuard<'_, State>) {
         let mut admitted = false;
         while let Some(first) = state.parked.front() {
@@ -335,7 +337,7 @@ impl RequestQueue {
         state.bytes += call.cost();
     }
 
-    /// Takes the parked calls out that were to be sent by now.
+    /// Moves the parked calls whose deadlines have passed to `late`.
     pub(crate) fn take_late(&self, now: Instant, late: &mut Vec<Call>) {
         let mut state = self.state.lock();
         state.parked.retain(|parked| {
@@ -349,7 +351,7 @@ impl RequestQueue {
         self.admit_parked(state);
     }
 
-    /// The connection was lost: the time of the parked calls begins anew.
+    /// Restarts the wait limits of the parked calls after a connection loss.
     pub(crate) fn wait_from(&self, now: Instant) {
         let state = self.state.lock();
         for parked in &state.parked {
@@ -359,7 +361,7 @@ impl RequestQueue {
         }
     }
 
-    /// When the next parked call has to be sent.
+    /// Returns the earliest deadline of any parked call.
     pub(crate) fn next_late(&self) -> Option<Instant> {
         let state = self.state.lock();
         let parked = state.parked.iter();
@@ -368,14 +370,14 @@ impl RequestQueue {
             .min()
     }
 
-    /// Whether nothing holds any room.
+    /// Returns true if no capacity is in use and no call is parked.
     #[cfg(feature = "fuzzing")]
     pub(crate) fn is_empty(&self) -> bool {
         let state = self.state.lock();
         state.requests == 0 && state.bytes == 0 && state.parked.is_empty()
     }
 
-    /// Ends the queue: everything in it is returned, to be answered, and nothing joins any more.
+    /// Closes the queue to new work, and returns its contents for the caller to fail.
     pub(crate) fn end(&self, over: Over) -> Vec<Work> {
         let mut state = self.state.lock();
         state.over.get_or_insert(over);
@@ -406,7 +408,7 @@ impl RequestQueue {
 }
 
 impl State {
-    /// A call that is larger than the bound is let in when it is alone.
+    /// A call larger than the byte limit is admitted if no other call is outstanding.
     fn has_room(&self, limits: &Limits, call: &Call) -> bool {
         self.requests == 0
             || (self.requests < limits.requests && self.bytes + call.cost() <= limits.bytes)
@@ -459,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_beyond_the_bound_keep_their_places() {
+    fn parked_calls_are_admitted_in_order() {
         let queue = queue(2);
         let mut parked = Vec::new();
         let mut answers = Vec::new();
@@ -483,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_call_does_not_overtake_a_large_one_that_waits_for_room() {
+    fn small_call_does_not_overtake_a_parked_large_call() {
         let queue = RequestQueue::new(Limits {
             requests: 10,
             bytes: 2000,
@@ -503,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_larger_than_the_bound_goes_alone() {
+    fn oversized_call_is_admitted_to_an_empty_queue() {
         let queue = RequestQueue::new(Limits {
             requests: 10,
             bytes: 100,
@@ -514,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parked_call_whose_caller_goes_away_leaves_nothing() {
+    fn cancelled_parked_calls_are_freed() {
         let queue = queue(1);
         let (first, _answer) = call(1);
         assert!(queue.join(first).is_none());
@@ -536,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn parked_calls_whose_time_is_up_leave_nothing_and_make_way() {
+    fn late_parked_calls_are_removed_and_unblock_others() {
         let queue = RequestQueue::new(Limits {
             requests: 10,
             bytes: 2000,
@@ -548,7 +550,7 @@ mod tests {
             ..first
         });
         for _ in 0..100 {
-            // It is to fail at once.
+            // Without a deadline, this call is late immediately.
             let (large, _b) = call(1500);
             assert!(queue.join(large).is_some());
             let (small, _c) = call(1);
@@ -569,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ended_line_gives_back_all_and_takes_no_more() {
+    fn ended_queue_returns_its_work_and_rejects_new_calls() {
         let queue = queue(1);
         let (first, _a) = call(1);
         let (second, _b) = call(2);

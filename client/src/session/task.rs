@@ -1,7 +1,7 @@
-//! The task that owns a session: makes connections, moves bytes, keeps time.
+//! The task that owns a session and drives its connections, I/O and timers.
 //!
-//! All decisions are the core's. The task ends when the session is over for good, or when the last
-//! client has let go of it.
+//! The core makes all protocol decisions. The task exits when the session has ended permanently, or
+//! when the last client handle is dropped.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -31,28 +31,28 @@ use crate::environment::{Clock, Process, Randomness};
 use crate::metrics::Metrics;
 use crate::sasl::LoginFault;
 
-/// Room for what a server sends at a time.
+/// The buffer space reserved for each read.
 const READ_BYTES: usize = 32 << 10;
-/// The same, while little comes: most sessions are idle, and each has a buffer.
+/// The space reserved while traffic is light. Most sessions are idle, and each has a buffer.
 const READ_BYTES_IDLE: usize = 1 << 10;
-/// The pause after all hosts were tried in vain, at first and at most. Doubled each round, and cut
-/// by up to a half at random, so that clients do not come back all at once.
+/// The initial and maximum backoff after all hosts have failed. It doubles each round, and is
+/// randomly shortened by up to half so that clients do not all reconnect simultaneously.
 const ROUND_PAUSE_MIN: Duration = Duration::from_millis(50);
 const ROUND_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The least that one attempt gets, however many hosts there are, and the most, however long the
-/// session lives: a host may swallow everything.
+/// Bounds on the timeout of one connection attempt. The minimum applies however many hosts there
+/// are. The maximum applies however long the session timeout is, because a host may never respond.
 const ATTEMPT_MIN: Duration = Duration::from_millis(250);
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
-/// After a shorter connection there is a pause before the next one, so as not to flood a server
-/// that accepts connections and drops them again.
+/// A connection that lasted less than this is followed by a backoff, to avoid flooding a server
+/// that accepts connections and then drops them.
 const STEADY: Duration = Duration::from_secs(2);
-/// After so many timeouts a read-only server is left for one that does not say whether it takes
-/// writes.
+/// The number of session timeouts after which the client leaves a read-only server to try one that
+/// refuses to report whether it accepts writes.
 const UNPROBED_TIMEOUTS: u32 = 6;
-/// How long the end of a session may take if no caller waits for it.
+/// The minimum time allowed for closing a session, even if no caller waits for it.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How soon another server is asked whether it takes writes, at first and at most, while connected
-/// to a read-only one. As ZooKeeper's clients.
+/// The initial and maximum interval between probes for a writable server while connected to a
+/// read-only one. These match ZooKeeper's clients.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The longest that a handshake waits for a silent server while another one is serving, if a lock depends on it.
@@ -69,22 +69,22 @@ pub enum OnExpiry {
     NewSession,
 }
 
-/// The part of the task that others see.
+/// The task's state that is shared with client handles.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) queue: Arc<RequestQueue>,
     pub(crate) states: watch::Receiver<SessionState>,
     pub(crate) lease: LeaseCell,
-    /// The number of [`Unfinished`](crate::Unfinished) that the end of the session waits for.
+    /// The number of [`Unfinished`](crate::Unfinished) guards that closing the session waits for.
     pub(crate) unfinished: watch::Sender<usize>,
     pub(crate) keepers: watch::Sender<Keepers>,
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) ticket: parking_lot::Mutex<Option<SessionTicket>>,
-    /// The negotiated timeout, or the one asked for.
+    /// The negotiated session timeout, or the requested one before negotiation.
     pub(crate) timeout: parking_lot::Mutex<Duration>,
-    /// Why the last attempts to connect failed: the newest of each host.
+    /// The latest connection failure for each host.
     pub(crate) failures: watch::Sender<Vec<Failure>>,
-    /// Why the session is over, if no server lets the client in.
+    /// Why the session ended, if every server denied access.
     pub(crate) login_fault: parking_lot::Mutex<Option<LoginFault>>,
     pub(crate) last_zxid: Arc<std::sync::atomic::AtomicI64>,
     pub(crate) metrics: Option<Arc<dyn Metrics>>,
@@ -102,24 +102,24 @@ pub(crate) struct Failure {
     pub(crate) is_lasting: bool,
 }
 
-/// See the module.
+/// The task that owns a session. See the module documentation.
 pub(crate) struct Task {
     pub(crate) core: Core,
-    /// Ends with the task: there is no state after the last.
+    /// Dropped with the task, which signals to receivers that no more states follow.
     pub(crate) states: watch::Sender<SessionState>,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) hosts: Hosts<SmallRng>,
-    /// The one that the last connection went to.
+    /// The index of the host of the latest connection.
     pub(crate) host: usize,
-    /// Those that have granted a session and not let the client in, since one last did.
+    /// The hosts that have granted a session but denied access, since access last succeeded.
     pub(crate) not_let_in_by: Vec<usize>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) on_expiry: OnExpiry,
-    /// Of one attempt to connect; `None` for what the session's timeout leaves.
+    /// The timeout of one connection attempt, or `None` to derive it from the session timeout.
     pub(crate) attempt_timeout: Option<Duration>,
-    /// Decides the length of pauses.
+    /// The source of backoff jitter.
     pub(crate) random: SmallRng,
-    /// The time at which a requested end of the session is given up.
+    /// The deadline after which a requested close is abandoned.
     pub(crate) close_by: Option<Instant>,
     pub(crate) leaves_silent_server: bool,
 }
@@ -129,9 +129,9 @@ enum Ended {
     Lost(String),
     Over(Over),
     NotLetIn(LoginFault),
-    /// The owner has asked for it.
+    /// The application requested the close.
     Closed,
-    /// There is a server that takes writes.
+    /// A writable server may be available.
     Better,
 }
 
@@ -166,14 +166,14 @@ impl Task {
                 pause = ROUND_PAUSE_MIN;
             }
             match ended {
-                // What it has asked waits for another server.
+                // Pending requests wait for another server.
                 Ended::NotLetIn(_) if self.may_be_let_in_elsewhere() => {}
-                // Nobody can be told that the session ends.
+                // No server will accept the request to close the session.
                 Ended::NotLetIn(fault) if self.core.closing.is_some() => {
                     self.core.refuse(fault);
                     return self.finish(Over::Closed);
                 }
-                // Who it is may yet be said.
+                // The application may still supply credentials.
                 Ended::NotLetIn(LoginFault::Required) => self.core.refuse(LoginFault::Required),
                 Ended::NotLetIn(fault) => return self.finish(Over::NotLetIn(fault)),
                 _ => self.not_let_in_by.clear(),
@@ -191,7 +191,7 @@ impl Task {
                     }
                 }
                 Ended::Better => self.publish(SessionState::Suspended),
-                // The end was requested, and this is it.
+                // A close was requested, so expiry completes it.
                 Ended::Over(Over::Expired) if self.core.closing.is_some() => {
                     return self.finish(Over::Closed);
                 }
@@ -212,14 +212,14 @@ impl Task {
                 return self.finish(Over::Closed);
             }
             if !is_steady {
-                // What ends the pause ends the next attempt as well.
+                // An error that interrupts the backoff also ends the next attempt.
                 self.back_off(&mut pause).await.ok();
             }
         }
     }
 
-    /// The present host has not let the client in. Whether another one may, which has other settings: all servers
-    /// are asked, and none twice.
+    /// Records that the current host denied access, and returns true if another host is left to
+    /// try. Servers may be configured differently, so each is tried once.
     fn may_be_let_in_elsewhere(&mut self) -> bool {
         let is_known = self.not_let_in_by.contains(&self.host);
         if !is_known {
@@ -228,10 +228,10 @@ impl Task {
         !is_known && self.not_let_in_by.len() < self.dialer.hosts().len()
     }
 
-    /// Waits before the next attempt, and longer the next time.
+    /// Waits before the next attempt, and doubles `pause` up to its limit.
     async fn back_off(&mut self, pause: &mut Duration) -> Result<(), Ended> {
         let random = self.random.random_range(0.5..1.0);
-        // A session must not be lost to a pause.
+        // Cap the backoff so that it cannot cause the session to expire.
         let max = self.core.timeout() / 6;
         let max = max.clamp(ROUND_PAUSE_MIN, ROUND_PAUSE_MAX);
         let span = (*pause).min(max);
@@ -271,7 +271,7 @@ impl Task {
         self.shared.lease.set(session.zip(deadline));
     }
 
-    /// For log lines.
+    /// Returns the session ID for log lines.
     fn session(&self) -> Option<DisplayValue<SessionId>> {
         self.core.session().map(|session| display(session.id))
     }
@@ -303,11 +303,11 @@ impl Task {
         self.publish(state);
     }
 
-    /// Tries the hosts in turn until one accepts the session. Meanwhile, requests that cannot wait
-    /// fail.
+    /// Tries the hosts in turn until one accepts the session. Meanwhile, requests fail as they
+    /// reach their wait limits.
     async fn connect(&mut self, pause: &mut Duration) -> Result<(Dialled, Attached), Ended> {
         loop {
-            // There is at least one: a connect string has no empty list.
+            // A connect string always has at least one host.
             let index = self.hosts.next().unwrap_or(0);
             let Some(host) = self.dialer.hosts().get(index).cloned() else {
                 return Err(Ended::Closed);
@@ -348,7 +348,7 @@ impl Task {
                             self.on_failure(host, failed);
                         }
                         attached => {
-                            // When this one is lost, the others are the better guess.
+                            // If this connection is lost, try the other hosts first.
                             self.hosts.leave(index);
                             self.host = index;
                             return match dialled.login {
@@ -393,7 +393,7 @@ impl Task {
     }
 
     fn on_failure(&self, host: Host, Failed { error, is_lasting }: Failed) {
-        // Once for each time without a connection: it is tried again many times.
+        // Log at info level only once per outage, because there are many retries.
         let is_first = self.shared.failures.borrow().is_empty();
         match is_first {
             true => tracing::info!(%host, %error, "cannot connect, retrying"),
@@ -417,7 +417,7 @@ impl Task {
         self.meanwhile(sleep_until(until)).await
     }
 
-    /// Waits for something while there is no connection.
+    /// Awaits `something` while disconnected, continuing to accept and time out requests.
     async fn meanwhile<T>(&mut self, something: impl Future<Output = T>) -> Result<T, Ended> {
         let mut something = std::pin::pin!(something);
         let queue = Arc::clone(&self.shared.queue);
@@ -427,7 +427,7 @@ impl Task {
             self.core.accept(&mut nothing);
             let now = Instant::now();
             self.core.fail_late(now);
-            // The end of a session that has not begun, or without a server to tell.
+            // Stop if the close needs no server, or if none was reached before its deadline.
             if self.core.closing == Some(Closing::Task)
                 || (self.core.closing.is_some() && self.core.session().is_none())
                 || self.is_given_up(now)
@@ -443,26 +443,26 @@ impl Task {
         }
     }
 
-    /// Begins to count when the end is requested.
+    /// Returns the deadline of a requested close. The first call after the request sets it.
     fn close_by(&mut self, now: Instant) -> Option<Instant> {
         self.core.closing?;
         let limit = self.core.timeout().max(CLOSE_TIMEOUT);
         Some(*self.close_by.get_or_insert(now + limit))
     }
 
-    /// Whether the end was asked for so long ago that it is left to the session's timeout.
+    /// Returns true if the close has missed its deadline, so that the session is left to expire.
     fn is_given_up(&mut self, now: Instant) -> bool {
         self.close_by(now).is_some_and(|close_by| now >= close_by)
     }
 
-    /// When there is something to do at the latest.
+    /// Returns the next time at which the task must wake up.
     fn next_tick(&mut self, now: Instant) -> Instant {
         let tick = self.core.next_tick(now);
         self.close_by(now)
             .map_or(tick, |close_by| tick.min(close_by))
     }
 
-    /// Moves bytes until the connection ends.
+    /// Performs I/O until the connection ends.
     async fn serve(&mut self, dialled: Dialled, read_only: bool) -> Ended {
         let holds_back = dialled.stream.holds_back();
         let mut is_held_back = false;
@@ -477,7 +477,7 @@ impl Task {
         if let Err(broken) = self.core.read(Instant::now(), &mut input) {
             return broken.into();
         }
-        // On the heap, as what makes connections: a session that has one needs no room for it.
+        // Boxed, like the connect future, to keep the task of a connected session small.
         let mut better: Pin<Box<dyn Future<Output = ()> + Send>> = match read_only {
             true => Box::pin(wait_for_better(
                 Arc::clone(&self.dialer),
@@ -519,11 +519,11 @@ impl Task {
             input.reserve(room);
             let is_writing = is_held_back || !out.is_empty();
             tokio::select! {
-                // Writing comes first: what is to be written is bounded, and what a server sends is
-                // not. Time comes last: what has come must not be taken for silence.
+                // Write first, because pending output is bounded and input is not. Check timers
+                // last, so that unread input is not mistaken for silence.
                 biased;
                 written = write_some(&mut writer, &mut out), if is_writing => match written {
-                    // What is written may have to be flushed, once; what is flushed need not.
+                    // A stream that buffers needs one flush after a write.
                     Ok(is_more) => is_held_back = holds_back && is_more,
                     Err(error) => return Ended::Lost(error.to_string()),
                 },
@@ -537,7 +537,7 @@ impl Task {
                         let now = Instant::now();
                         let mut read = self.core.read(now, &mut input);
                         if read.is_ok() && now >= tick {
-                            // A server that never stops must not hold up the pings.
+                            // Continuous input must not delay pings.
                             read = self.core.tick(now, clock.lease_now(), &mut out);
                         }
                         self.publish_lease();
@@ -570,8 +570,8 @@ impl Task {
     }
 }
 
-/// Writes some of what there is, or if there is nothing flushes what was written before. Whether
-/// something was written. Cancel safe.
+/// Writes part of `out`, or flushes earlier writes if `out` is empty. Returns true for a write and
+/// false for a flush. Cancel safe.
 async fn write_some(
     writer: &mut (impl AsyncWrite + Unpin),
     out: &mut BytesMut,
@@ -585,8 +585,7 @@ async fn write_some(
 }
 
 impl Drop for Task {
-    /// Also when the runtime is shut down under it: no caller must wait for an answer that cannot
-    /// come.
+    /// Fails all pending requests, so that no caller waits forever, even if the runtime shuts down.
     fn drop(&mut self) {
         self.core.over(Over::Closed, false);
         self.publish_lease();
@@ -600,8 +599,8 @@ impl Drop for Task {
     }
 }
 
-/// Resolves when some host takes writes, or may: of a server that refuses to say so it can only be
-/// found out by connecting, which is tried now and then.
+/// Resolves when another host accepts writes, or might. A server that refuses the probe can only be
+/// tested by connecting, which is tried after `unprobed`.
 async fn wait_for_better(dialer: Arc<Dialer>, limit: Duration, unprobed: Duration) {
     let since = Instant::now();
     let mut pause = PROBE_PAUSE_MIN;

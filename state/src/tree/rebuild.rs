@@ -1,8 +1,7 @@
-//! Building a tree from what another program has stored: znodes with all their fields, and the
-//! writes that came after.
+//! Rebuilds a tree from another program's stored znodes and subsequent writes.
 //!
-//! The writes were accepted once, so no rule of the protocol is checked here. Neither are quotas
-//! charged: [`DataTree::count_quotas`] counts them when all is in place.
+//! The writes were already accepted once, so no protocol rules are checked here. Quotas are not
+//! charged either: [`DataTree::count_quotas`] computes their usage at the end.
 
 use quorate_protocol::{Acl, SessionId, Zxid};
 
@@ -13,10 +12,10 @@ use super::znode::{Kind, Znode};
 use super::{DataTree, Found, SYSTEM_PATHS, parent_of, quota};
 use crate::digest;
 
-/// The counters that a znode keeps of its children.
+/// A znode's counters for its children.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChildCounters {
-    /// How many there ever were.
+    /// The number of children ever created.
     pub(crate) created: u64,
     pub(crate) pzxid: i64,
 }
@@ -30,14 +29,14 @@ impl DataTree {
         path.is_empty() || SYSTEM_PATHS.contains(&path)
     }
 
-    /// Whether there is a child of this name.
+    /// Finds the child `name` of `parent`, whose full path is `path`.
     pub(crate) fn find_child(&self, parent: Found, path: &str, name: &str) -> Option<Found> {
         let place = digest::step(parent.place, name.as_bytes());
         let id = self.index.find(&self.nodes, place, path)?;
         Some(Found { id, place })
     }
 
-    /// Adds a znode that is not there yet.
+    /// Adds a znode that does not exist yet.
     pub(crate) fn add_stored(
         &mut self,
         parent: Found,
@@ -49,14 +48,14 @@ impl DataTree {
         let place = digest::step(parent.place, znode.name);
         let id = self.place_znode(parent.id, place, path.len(), znode);
         let ChildCounters { created, pzxid } = counters;
-        // Without a list of children, a znode counts none, and its pzxid is its czxid.
+        // A znode without a child list implicitly has a count of 0 and a pzxid equal to its czxid.
         if created != 0 || pzxid != znode.czxid {
             self.ensure_child_list(id, place, created, pzxid);
         }
         Found { id, place }
     }
 
-    /// Gives a znode that is there other contents. Its kind stays, and so do its children.
+    /// Replaces an existing znode's contents, keeping its kind and its children.
     pub(crate) fn overwrite(&mut self, found: Found, stored: &Znode<'_>, counters: ChildCounters) {
         self.rewrite(found, &NewData::Set(stored.data), |znode| {
             znode.czxid = stored.czxid;
@@ -77,8 +76,8 @@ impl DataTree {
         }
     }
 
-    /// The parent's counters after a create, as its record in a log has them; `None` if it has none.
-    /// They never go back: the parent may be from a later moment than the record.
+    /// Updates the parent's counters for a logged create. `created` is the count from the record,
+    /// if it has one. The counters never decrease, because the parent may be newer than the record.
     pub(crate) fn count_create(&mut self, parent: Found, created: Option<u64>, zxid: i64) {
         self.ensure_own_list(parent);
         self.change_counters(parent, |list| {
@@ -90,7 +89,7 @@ impl DataTree {
         });
     }
 
-    /// The parent's pzxid after a delete, even of a child that is not there.
+    /// Advances the parent's pzxid for a logged delete, even if the child does not exist.
     pub(crate) fn count_delete(&mut self, parent: Found, zxid: i64) {
         if zxid > self.nodes.stat(parent.id).pzxid.0 {
             self.ensure_own_list(parent);
@@ -98,7 +97,7 @@ impl DataTree {
         }
     }
 
-    /// Deletes a znode, and all below it. The pzxid of the parent does not go back.
+    /// Deletes a znode and its subtree. The parent's pzxid never decreases.
     pub(crate) fn remove_stored(&mut self, found: Found, path: &str, zxid: i64) {
         let parent = self.nodes.slot(found.id).parent;
         let zxid = Zxid(zxid.max(self.nodes.stat(parent).pzxid.0));
@@ -144,7 +143,8 @@ impl DataTree {
         });
     }
 
-    /// The number of an ACL. It lasts until it is let go, and as long as a znode has that ACL.
+    /// Interns an ACL and returns its ID, which stays valid until `let_go_acl` is called and no
+    /// znode uses it.
     pub(crate) fn hold_acl(&mut self, entries: Vec<Acl>) -> AclId {
         let id = self.number_acl(entries);
         self.acl_uses.keep(id);
@@ -155,12 +155,12 @@ impl DataTree {
         self.acl_uses.release(&mut self.nodes.acls, id);
     }
 
-    /// How many znodes and holders an ACL has; 0 for those that are never dropped.
+    /// Returns an ACL's reference count from znodes and holders, or 0 if it is never dropped.
     pub(crate) fn uses_of_acl(&self, id: AclId) -> u32 {
         self.acl_uses.count(id)
     }
 
-    /// Counts every quota that the tree sets.
+    /// Computes the usage of every quota defined in the tree.
     pub(crate) fn count_quotas(&mut self) {
         let Some(top) = self.find(quota::QUOTA_ROOT) else {
             return;
@@ -178,8 +178,8 @@ impl DataTree {
         }
     }
 
-    /// Prepares a znode for one more child. Old versions of ZooKeeper could lose count; numbers of
-    /// sequential znodes would then come again.
+    /// Adjusts the parent's counters for one more child. Old ZooKeeper versions could undercount,
+    /// which would make sequence numbers repeat.
     fn expect_child(&mut self, parent: Found, czxid: i64) {
         self.ensure_own_list(parent);
         let Some(list) = self.nodes.child_list(parent.id).copied() else {
@@ -187,7 +187,7 @@ impl DataTree {
         };
         let mut created = list.created;
         if czxid > 0 && created <= u64::from(list.children) {
-            // The tree is born with these.
+            // System znodes exist from the start and were never counted as created.
             let born = match parent.place {
                 digest::ROOT_PATH => 1,
                 place if place == digest::path(parent_of(quota::QUOTA_ROOT)) => 2,
@@ -204,14 +204,15 @@ impl DataTree {
         }
     }
 
-    /// How long a container lasts depends on whether it ever had a child.
+    /// Changes the child counters and reschedules expiry, because a container's lifetime depends on
+    /// whether it ever had a child.
     fn change_counters(&mut self, found: Found, change: impl FnOnce(&mut ChildList)) {
         self.drop_due(found.id);
         self.change_child_list(found.id, found.place, change);
         self.add_due(found.id);
     }
 
-    /// A list of children that says what its absence said.
+    /// Creates the child list if it is missing, with the values that its absence implied.
     fn ensure_own_list(&mut self, found: Found) {
         if self.nodes.child_list(found.id).is_none() {
             let czxid = self.nodes.znode(found.id).czxid;
