@@ -6,7 +6,8 @@ use std::future::pending;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use quorate_server::internal::{memory_limit_bytes, release_free_pages_with};
+use quorate_server::system::cgroup::memory_limit_bytes;
+use quorate_server::system::memory::release_free_pages_with;
 
 use crate::platform::{allow_huge_pages, huge_pages_are_allowed};
 

@@ -53,7 +53,7 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{FromArgMatches, Subcommand};
-use quorate_server::build;
+use quorate_server::system::build;
 
 use crate::commands::{
     admin, bootstrap, certs, check, completions, container, dev, etcd, export, log, manual,

@@ -72,7 +72,7 @@ pub fn is_enabled(config: &Config) -> bool {
     admin.address.is_some() && admin.console_enabled && admin.command_url != "/console"
 }
 
-/// Returns the console's routes, for [`AdminPort::open_with`](quorate_server::admin::port::AdminPort::open_with).
+/// Returns the console's routes, for [`AdminPort::open`](quorate_server::admin::port::AdminPort::open).
 pub fn pages(handle: AdminHandle, config: &Config, host: impl Host) -> Router {
     if !is_enabled(config) {
         return Router::new();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_client::Zxid;
 use quorate_server::admin::samples::{Sample, Sampler};
-use quorate_server::consensus::leadership::Leadership;
-use quorate_server::serving::services::Services;
+use quorate_server::raft::leadership::Leadership;
+use quorate_server::serving::node::Node;
 
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
 const LOOKS_KEPT: usize = 3600;
@@ -41,9 +41,9 @@ impl Past {
     }
 
     /// Notes the current state; called every [`LOOK`].
-    pub(crate) fn look(&mut self, server: &Services) {
+    pub(crate) fn look(&mut self, server: &Node) {
         if self.looks == 0
-            && let Some(sample) = self.sampler.look(server)
+            && let Some(sample) = self.sampler.sample(server)
         {
             push(
                 &mut self.samples,
@@ -68,7 +68,7 @@ impl Past {
             }
             Leadership::Unknown => "No leader".to_owned(),
         };
-        let listed = server.consensus.members().listed().into_iter();
+        let listed = server.membership.listed().into_iter();
         let listed: Vec<_> = listed
             .map(|it| {
                 format!(

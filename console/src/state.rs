@@ -28,7 +28,7 @@ pub(crate) async fn keep_past(console: Weak<Console>) {
         let Some(console) = console.upgrade() else {
             return;
         };
-        if let Ok(server) = console.handle.services() {
+        if let Ok(server) = console.handle.node() {
             console.past.lock().look(&server);
         }
     }

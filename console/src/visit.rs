@@ -16,7 +16,7 @@ use quorate_server::admin::access::may_read_keys;
 use quorate_server::admin::handle::AdminHandle;
 use quorate_server::admin::http::Peer;
 use quorate_server::locks::{ETCD_PREFIX, Tenure};
-use quorate_server::serving::services::Services;
+use quorate_server::serving::node::Node;
 use quorate_state::kv::Store;
 use quorate_state::{OpError, Query, Reader, State};
 use tokio::sync::OnceCell;
@@ -125,8 +125,8 @@ impl Visit {
         Ok(path)
     }
 
-    pub(crate) fn server(&self) -> Result<Arc<Services>, Failure> {
-        let server = self.console.handle.services();
+    pub(crate) fn server(&self) -> Result<Arc<Node>, Failure> {
+        let server = self.console.handle.node();
         server.map_err(|why| failure!(Unavailable: "This server is unavailable: {why}"))
     }
 
@@ -144,7 +144,7 @@ impl Visit {
     }
 
     /// Requires a login, even from a loopback address, which may be a proxy's.
-    pub(crate) fn may_read(&self) -> Result<Arc<Services>, Failure> {
+    pub(crate) fn may_read(&self) -> Result<Arc<Node>, Failure> {
         let server = self.server()?;
         match self.login.is_some() {
             true => Ok(server),
@@ -155,7 +155,7 @@ impl Visit {
     /// Answers a read as for a client with the visitor's identities. Only after [`Self::may_read`].
     pub(crate) fn read<'a>(
         &self,
-        server: &Services,
+        server: &Node,
         state: &'a State,
         query: &Query,
     ) -> Result<Response<'a>, OpError> {
@@ -170,7 +170,7 @@ impl Visit {
     /// Returns the key-value store if the visitor could read it at the etcd port, or has logged in and `by_login` is true.
     fn readable_store<'a>(
         &self,
-        server: &Services,
+        server: &Node,
         state: &'a State,
         by_login: bool,
     ) -> Option<&'a Store> {
@@ -182,11 +182,7 @@ impl Visit {
     }
 
     /// Returns the key-value store if the visitor may read all of its values. Only after [`Self::may_read`].
-    pub(crate) fn store<'a>(
-        &self,
-        server: &Services,
-        state: &'a State,
-    ) -> Result<&'a Store, Failure> {
+    pub(crate) fn store<'a>(&self, server: &Node, state: &'a State) -> Result<&'a Store, Failure> {
         if state.kv().is_none() {
             bail!(NotFound: "The etcd API is not enabled: set etcdPort");
         }
@@ -212,7 +208,7 @@ impl Visit {
     }
 
     /// Returns true if the visitor may not read a znode, or a key whose name follows `etcd:`.
-    pub(crate) fn is_closed(&self, server: &Services, path: &str) -> bool {
+    pub(crate) fn is_closed(&self, server: &Node, path: &str) -> bool {
         server
             .replica
             .inspect(|state| match path.starts_with(ETCD_PREFIX) {
@@ -230,7 +226,7 @@ impl Visit {
     }
 
     /// Returns true if the visitor may see a tenure, whose lock may have been deleted since.
-    pub(crate) fn may_read_tenure(&self, server: &Services, tenure: &Tenure) -> bool {
+    pub(crate) fn may_read_tenure(&self, server: &Node, tenure: &Tenure) -> bool {
         if tenure.lock.starts_with(ETCD_PREFIX) {
             return !self.is_closed(server, &tenure.lock);
         }
@@ -278,7 +274,7 @@ struct Inside {
 impl Connector for Inside {
     fn connect<'a>(&'a self, _: &'a Host, _: SocketAddr) -> Pending<'a, Box<dyn Connection>> {
         Box::pin(async {
-            let server = self.handle.services().map_err(io::Error::other)?;
+            let server = self.handle.node().map_err(io::Error::other)?;
             Ok(
                 Box::new(server.inside.connect(self.peer, self.identities.clone())?)
                     as Box<dyn Connection>,

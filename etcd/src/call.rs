@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::HeaderMap;
-use quorate_server::MemoryClaim;
-use quorate_server::consensus::leadership::Leadership;
-use quorate_server::services::Services;
+use quorate_server::raft::leadership::Leadership;
 use quorate_server::serving::kv::KvError;
 use quorate_server::serving::kv_client::AdmittedWrite;
-use quorate_server::tasks;
+use quorate_server::serving::memory::MemoryClaim;
+use quorate_server::serving::node::Node;
+use quorate_server::system::tasks;
 use quorate_state::kv::{self, Answer, Caller, Op, Request, Store};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
@@ -285,7 +285,7 @@ impl Call {
         &self.peer.api
     }
 
-    pub(crate) fn server(&self) -> &Services {
+    pub(crate) fn server(&self) -> &Node {
         &self.peer.api.server
     }
 
@@ -317,7 +317,7 @@ impl Call {
         tokio::select! {
             biased;
             done = &mut work => return done,
-            () = self.server().until_request_is_overdue() => self.peer.leave.cancel(),
+            () = self.server().readiness.until_request_is_overdue() => self.peer.leave.cancel(),
         }
         work.await
     }
@@ -329,7 +329,7 @@ impl Call {
         work: impl Future<Output = T> + Send + 'static,
     ) -> impl Future<Output = Option<T>> {
         // This also boxes it. Otherwise the future of every call that might run it would have room for it twice.
-        let work = self.server().outside_pauses(work);
+        let work = self.server().replica.pause().outside(work);
         async {
             match self.streams {
                 true => AbortOnDropHandle::new(tasks::spawn(work)).await.ok(),

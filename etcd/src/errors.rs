@@ -1,7 +1,8 @@
 //! Refusals as etcd's clients know them: they compare the code and the text.
 
 use quorate_server::serving::kv::KvError;
-use quorate_server::{LimitExceeded, LowMemory};
+use quorate_server::serving::memory::LowMemory;
+use quorate_server::traffic::LimitExceeded;
 use quorate_state::kv::Error;
 use tonic::{Code, Status};
 

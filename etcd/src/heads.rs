@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 
-use quorate_server::MemoryClaim;
+use quorate_server::serving::memory::MemoryClaim;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::budget::Charge;

@@ -35,7 +35,7 @@ pub mod wire;
 pub use self::port::EtcdPort;
 
 /// The version of etcd whose calls are answered. Clients choose by it what they use.
-pub const VERSION: &str = quorate_server::build::ETCD_VERSION;
+pub const VERSION: &str = quorate_server::system::build::ETCD_VERSION;
 
 /// etcd reports the versions of its cluster and its storage without a patch number.
 const MINOR_VERSION: &str = "3.7.0";

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use http::{Response, StatusCode, Uri};
 use quorate_server::admin::metrics::prometheus;
-use quorate_server::consensus::Role;
-use quorate_server::consensus::leadership::Leadership;
-use quorate_server::room::Writes;
-use quorate_server::services::Services;
+use quorate_server::raft::Role;
+use quorate_server::raft::leadership::Leadership;
+use quorate_server::serving::node::Node;
+use quorate_server::serving::room::Writes;
 use quorate_state::kv::Note;
 use serde_json::json;
 use tonic::body::Body;
@@ -81,7 +81,7 @@ pub(crate) async fn answer(api: &Api, uri: &Uri) -> Response<Body> {
             let (server, wanted) = (Arc::clone(&api.server), prometheus::Wanted::by(uri.query()));
             match api
                 .scans
-                .run(move || prometheus::render_without_paths(&server, &wanted))
+                .run(move || prometheus::page_without_paths(&server, &wanted))
                 .await
             {
                 Ok(page) => response(StatusCode::OK, prometheus::CONTENT_TYPE, page),
@@ -98,16 +98,16 @@ fn not_found() -> Response<Body> {
 }
 
 /// Returns true if this server is meant to vote, and does not yet. `member add` makes a voter an observer first.
-fn awaits_vote(server: &Services) -> bool {
+fn awaits_vote(server: &Node) -> bool {
     let note = Note::AwaitsVote(server.config.server_id);
     let is_noted = server.inspect_kv(|store| store.note(note).is_some());
     is_noted.unwrap_or(false) && server.consensus.role() == Role::Observer
-        || server.consensus.awaits_vote()
+        || server.membership.awaits_vote()
 }
 
 /// Why this server is not healthy.
 pub(crate) async fn problem(
-    server: &Services,
+    server: &Node,
     needs_majority: bool,
     needs_space: bool,
 ) -> Option<String> {
@@ -127,13 +127,13 @@ pub(crate) async fn problem(
     if server.writes() == Writes::Refused {
         return Some("the log disk is full".to_owned());
     }
-    if let Some(stall) = server.consensus.commit_stall() {
+    if let Some(stall) = server.health.commit_stall() {
         return Some(format!(
             "the leader has not committed a write for {stall:.0?}"
         ));
     }
     // Like NOSPACE, this must not fail `/readyz`: the operator needs the server to delete data.
-    if needs_space && server.is_low_on_memory() {
+    if needs_space && server.backstop.rejects_growth() {
         return Some(
             "the server is close to its memory limit, and rejects writes that add data".to_owned(),
         );

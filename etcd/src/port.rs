@@ -1,7 +1,7 @@
 //! The one port for gRPC, the gateway and the pages, with or without TLS.
 //!
 //! The port is bound before the server reads its data, and after a moment closes every connection until a server runs. While
-//! that server does not [admit](Services::admission) clients, the port disconnects them, because a gRPC balancer avoids only
+//! that server does not [admit](Node::admission) clients, the port disconnects them, because a gRPC balancer avoids only
 //! the endpoints that it cannot connect to. Probes and scrapes are still answered then, over HTTP/1.1.
 //!
 //! A voter without a quorum also serves the calls that etcd's disaster recovery needs: see `Scope::Recovery`.
@@ -22,16 +22,17 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use quorate_server::clients::socket;
-use quorate_server::config::{Config, EtcdOptions, ExtraConfig};
-use quorate_server::consensus::Role;
-use quorate_server::network::tls::PlainClients;
-use quorate_server::network::unix::Acceptor;
-use quorate_server::network::{Network, ReadHalf, Stream};
-use quorate_server::outbox::Disconnect;
-use quorate_server::services::Services;
+use quorate_server::config::Config;
+use quorate_server::raft::Role;
+use quorate_server::replica::outbox::Disconnect;
 use quorate_server::serving::kv_client::KvClient;
+use quorate_server::serving::node::Node;
 use quorate_server::system::log_limit::LogLimit;
-use quorate_server::tasks::{self, on_this_host};
+use quorate_server::system::network::tls::PlainClients;
+use quorate_server::system::network::unix::Acceptor;
+use quorate_server::system::network::{Network, ReadHalf, Stream};
+use quorate_server::system::tasks;
+use quorate_server::system::tasks::on_this_host;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -59,32 +60,20 @@ const STARTUP_HOLD: Duration = Duration::from_millis(500);
 /// Dropping this closes the port.
 #[derive(Debug)]
 pub struct EtcdPort {
-    server: watch::Sender<Option<Arc<Services>>>,
+    server: watch::Sender<Option<Arc<Node>>>,
     /// Whether the current server has become ready for writes.
     is_ready: watch::Sender<bool>,
     task: Option<JoinHandle<()>>,
 }
 
 impl EtcdPort {
-    /// Takes the port, if the configuration has one.
+    /// Binds the configured addresses of the etcd API, if there are any.
     ///
     /// # Errors
     ///
-    /// The address, and why it cannot be had.
+    /// The address that cannot be bound, and why. For a Unix socket the address has port 0, and the error names the path.
     pub fn open(network: &dyn Network, config: &Config) -> Result<Self, (SocketAddr, io::Error)> {
-        Self::open_with(network, config, &ExtraConfig::default().etcd)
-    }
-
-    /// Like [`EtcdPort::open`], and also binds the further addresses in `options`.
-    ///
-    /// # Errors
-    ///
-    /// As [`EtcdPort::open`]. For a Unix socket the address has port 0, and the error names the path.
-    pub fn open_with(
-        network: &dyn Network,
-        config: &Config,
-        options: &EtcdOptions,
-    ) -> Result<Self, (SocketAddr, io::Error)> {
+        let options = &config.etcd;
         let (server, servers) = watch::channel(None);
         let is_ready = watch::Sender::new(false);
         let Some(address) = config.etcd.address else {
@@ -95,7 +84,7 @@ impl EtcdPort {
             });
         };
         let bind = |address, tls, scope: Scope| {
-            let listener = socket::listen(network, config, address);
+            let listener = socket::bind(network, config, address);
             let bound = listener.and_then(|listener| Ok((listener.local_addr()?, listener)));
             let (address, listener) = bound.map_err(|error| (address, error))?;
             Ok(Socket {
@@ -145,7 +134,7 @@ impl EtcdPort {
     }
 
     /// This server answers from now on, or none.
-    pub fn serves(&self, server: Option<&Arc<Services>>) {
+    pub fn serves(&self, server: Option<&Arc<Node>>) {
         self.is_ready.send_replace(false);
         self.server.send_replace(server.cloned());
     }
@@ -183,7 +172,7 @@ struct Socket {
 /// The first socket is the one that clients are told of.
 async fn serve(
     sockets: Vec<Socket>,
-    mut servers: watch::Receiver<Option<Arc<Services>>>,
+    mut servers: watch::Receiver<Option<Arc<Node>>>,
     is_ready: watch::Sender<bool>,
 ) {
     let connections = TaskTracker::new();
@@ -221,9 +210,9 @@ async fn serve(
                         .iter()
                         .map(|socket| admit(socket, &api, &connections))
                 ),
-                api.server.outside_pauses(enlist),
-                api.server.outside_pauses(api.watches.follow()),
-                api.server.outside_pauses(api.watch_leader()),
+                api.server.replica.pause().outside(enlist),
+                api.server.replica.pause().outside(api.watches.follow()),
+                api.server.replica.pause().outside(api.watch_leader()),
             );
         };
         tokio::select! {
@@ -262,7 +251,7 @@ async fn admit(socket: &Socket, api: &Arc<Api>, connections: &TaskTracker) {
         let (stream, address) = tokio::select! {
             accepted = accept(&socket.listener) => accepted,
             _ = looks.tick() => {
-                if !server.keeps_clients() {
+                if server.current_service().is_err() {
                     leave = CancellationToken::new();
                     _guard = leave.clone().drop_guard();
                 }
@@ -295,7 +284,7 @@ async fn admit(socket: &Socket, api: &Arc<Api>, connections: &TaskTracker) {
                 Ok(()) => {}
             }
         };
-        connections.spawn(on_this_host(server.outside_pauses(connection)));
+        connections.spawn(on_this_host(server.replica.pause().outside(connection)));
     }
 }
 
@@ -337,7 +326,7 @@ impl Scope {
     }
 }
 
-fn is_voter_without_quorum(server: &Services) -> bool {
+fn is_voter_without_quorum(server: &Node) -> bool {
     matches!(server.admission(), Err(Disconnect::NoQuorum))
         && server.consensus.role() != Role::Observer
 }
@@ -377,7 +366,7 @@ async fn converse(
         keep_alives: Arc::new(tokio::sync::Semaphore::new(
             crate::call::KEEP_ALIVE_CALLS_MAX,
         )),
-        client: KvClient::new(Arc::clone(server), address.ip()),
+        client: KvClient::connect(Arc::clone(server), address.ip()),
         api,
         address: address.ip(),
         name,

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use http::{Response, StatusCode, Uri};
-use quorate_server::consensus::Role;
+use quorate_server::raft::Role;
 use tonic::body::Body;
 
 use crate::call::Api;
@@ -39,7 +39,7 @@ impl Check {
             // Where etcd's clients do not manage the members, an observer is a permanent server.
             Self::NonLearner => {
                 let consensus = &api.server.consensus;
-                let is_learner = consensus.awaits_vote()
+                let is_learner = api.server.membership.awaits_vote()
                     || (api.options().reconfig_enabled && consensus.role() == Role::Observer);
                 is_learner.then(|| "this member is a learner".to_owned())
             }

@@ -3,7 +3,7 @@
 //! A small read runs under the read lock. A large one takes the lock only to freeze the keys, and reads that revision on a
 //! thread of its own, while writes and compactions continue.
 
-use quorate_server::MemoryClaim;
+use quorate_server::serving::memory::MemoryClaim;
 use quorate_state::kv::{Answer, Cost, Op, Request};
 use tonic::Status;
 

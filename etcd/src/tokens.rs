@@ -10,7 +10,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as BASE64};
 use parking_lot::Mutex;
-use quorate_server::services::Services;
+use quorate_server::serving::node::Node;
 use quorate_state::kv::{Caller, Secret};
 use ring::hmac;
 use tonic::{Code, Status};
@@ -69,7 +69,7 @@ impl Tokens {
         }
     }
 
-    pub(crate) fn caller(&self, server: &Services, token: &str) -> Caller {
+    pub(crate) fn caller(&self, server: &Node, token: &str) -> Caller {
         let secret = || server.inspect_kv(|store| store.secret().clone()).ok();
         let caller = self
             .used

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use quorate_server::tasks;
+use quorate_server::system::tasks;
 use tokio::sync::Semaphore;
 
 #[derive(Debug)]

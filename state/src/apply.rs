@@ -1,6 +1,6 @@
 //! Applies committed commands to the replicated state.
 //!
-//! [`State::apply_command`] is the only way to change a [`State`]. Equal states given equal commands become
+//! [`State::apply`] is the only way to change a [`State`]. Equal states given equal commands become
 //! equal states: no clock, no randomness, no iteration over unordered maps. A refusal ([`OpError`])
 //! is a result like any other; it uses up its zxid, so that replicas agree on numbering. What they
 //! cannot agree on (a full disk, say) never reaches this module: the server stops instead.
@@ -19,8 +19,7 @@ use crate::tree::{Author, Decisions, Plan, check_flags};
 
 impl State {
     /// Applies one command. It never fails: a refusal is a reply.
-    #[doc(hidden)]
-    pub fn apply_command(&mut self, zxid: Zxid, command: Command) -> Applied {
+    pub fn apply(&mut self, zxid: Zxid, command: Command) -> Applied {
         let author = match &command.action {
             Action::Write {
                 session,
@@ -46,7 +45,6 @@ impl State {
     }
 
     /// Loads the znodes that these commands set into the processor's cache, so that applying the commands takes less time.
-    #[doc(hidden)]
     pub fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
         let writes = commands.filter_map(|command| match &command.action {
             Action::Write {
@@ -60,7 +58,6 @@ impl State {
 
     /// Returns the reply that applying a write would give now, if the write fails before it has passed a permission to
     /// change the tree. `None` does not mean that it would succeed.
-    #[doc(hidden)]
     pub fn refusal(&self, command: &Command) -> Option<Result<Response<'static>, OpError>> {
         let Action::Write {
             session,
@@ -86,9 +83,8 @@ impl State {
         self.tree.refusal(&author, write)
     }
 
-    /// Like [`State::apply_command`], for a command whose reply no client waits for. The reply omits the keys that ranges and
+    /// Like [`State::apply`], for a command whose reply no client waits for. The reply omits the keys that ranges and
     /// deletes would return, so it needs no memory for them. The state changes in the same way.
-    #[doc(hidden)]
     pub fn apply_unawaited(&mut self, zxid: Zxid, command: Command) -> Applied {
         match command.action {
             Action::Kv(command) => {
@@ -96,7 +92,7 @@ impl State {
                 self.advance(zxid, &[]);
                 told(Reply::Kv(outcome))
             }
-            _ => self.apply_command(zxid, command),
+            _ => self.apply(zxid, command),
         }
     }
 

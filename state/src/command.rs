@@ -5,7 +5,7 @@
 //! server has encoded.
 //!
 //! [`Command`] and [`Action`] may change, but their stored form may not: it consists of the names of variants and the order
-//! of fields. The released types of the same names are in `compat.rs`.
+//! of fields.
 
 mod common;
 mod fallback;
@@ -91,7 +91,7 @@ pub struct Rules {
     /// Clients may authenticate by certificate, so ACLs may name them by it.
     pub x509_enabled: bool,
     /// Clients may authenticate by SASL, so ACLs may name them by it. Stored only where it is true:
-    /// versions from before it read all other commands, see [`Rules::for_action`].
+    /// versions from before it read all other commands, see [`Action::relevant_rules`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sasl_enabled: bool,
 }

@@ -60,25 +60,21 @@ pub enum Defragmented {
 
 impl State {
     /// Counts the bytes of all values that this state has ever freed.
-    #[doc(hidden)]
     pub fn freed_bytes(&self) -> u64 {
         self.tree.freed_bytes() + self.kv().map_or(0, |store| store.versions.freed_bytes())
     }
 
     /// Returns true while a view shares this state's memory.
-    #[doc(hidden)]
     pub fn is_shared(&self) -> bool {
         self.tree.nodes().slots.is_shared() || self.kv().is_some_and(|it| it.versions.is_shared())
     }
 
     /// Returns true while a view of the whole state exists, as for a snapshot, or its patches have not been merged.
-    #[doc(hidden)]
     pub fn pays_for_view(&self) -> bool {
         self.tree.nodes().slots.is_shared() || self.tree.can_merge()
     }
 
     /// Returns true if a view that has been dropped has left patches.
-    #[doc(hidden)]
     pub fn can_merge(&self) -> bool {
         self.tree.can_merge()
             || self.sessions.slots().can_merge()
@@ -86,7 +82,6 @@ impl State {
     }
 
     /// Merges some of those patches, which frees their memory.
-    #[doc(hidden)]
     pub fn merge_patches(&mut self) -> Defragmented {
         // The patches of a block take at most 16 KiB.
         let blocks_max = STEP_BYTES >> 14;
@@ -100,7 +95,6 @@ impl State {
     }
 
     /// Does one short step of `pass`.
-    #[doc(hidden)]
     pub fn defragment(&mut self, pass: &mut Defragmentation) -> Defragmented {
         if self.merge_patches() == Defragmented::Partly {
             return Defragmented::Partly;

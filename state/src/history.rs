@@ -120,13 +120,11 @@ impl State {
     }
 
     /// An estimate of the memory that the change history takes.
-    #[doc(hidden)]
     pub fn history_bytes(&self) -> usize {
         self.history.bytes
     }
 
     /// Frees the oldest changes beyond `bytes`. The history grows to its usual size again afterwards.
-    #[doc(hidden)]
     pub fn shorten_history(&mut self, bytes: usize) {
         self.history.forget_beyond(bytes);
         self.history.changes.shrink_to_fit();

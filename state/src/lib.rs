@@ -14,7 +14,6 @@ mod apply;
 mod audit;
 mod builder;
 mod command;
-mod compat;
 mod configure;
 mod connection_map;
 mod defragment;
@@ -38,30 +37,23 @@ mod walk;
 mod watches;
 mod work;
 
-/// The types that Quorate's own crates share. They have no stable API and may change in any release, as may the hidden
-/// methods of [`State`] that take them.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::command::{Action, Command, CommandDecoder, ImportCompaction, version};
-    pub use crate::defragment::{Defragmentation, Defragmented};
-    pub use crate::footprint::LEASE_MEMORY_BYTES;
-    pub use crate::kv::sizes::{ETCD_VERSION_BYTES, KEY_LIST_BYTES, LEASED_KEY_BYTES};
-    pub use crate::kv::versions::VERSION_BYTES;
-    pub use crate::partial::digests::{Digest, Digester, digest_in_stub};
-    pub use crate::partial::{OutOfScope, PartialState, Scope};
-}
-
 pub use advance::Numbers;
 pub use applied::{Applied, Change, ChangeKind, Reply, SessionEvent, SessionGrant};
 pub use audit::Flaw;
 pub use builder::{BuildError, StateBuilder, StoredCreate, StoredZnode};
+pub use command::{Action, Command, CommandDecoder, ImportCompaction, version};
 pub use command::{CommandError, Connection, Origin, Rules, SentPassword, Write};
-pub use compat::{Action, Command, CommandDecoder};
 pub use configure::Configuration;
 pub use connection_map::ConnectionMap;
+pub use defragment::{Defragmentation, Defragmented};
 pub use error::OpError;
 pub use expiry::ExpiryQueue;
 pub use footprint::Footprint;
+pub use footprint::LEASE_MEMORY_BYTES;
+pub use kv::sizes::{ETCD_VERSION_BYTES, KEY_LIST_BYTES, LEASED_KEY_BYTES};
+pub use kv::versions::VERSION_BYTES;
+pub use partial::digests::{Digest, Digester, digest_in_stub};
+pub use partial::{OutOfScope, PartialState, Scope};
 pub use read::{Query, Reader, answer_bytes};
 pub use sessions::Session;
 pub use snapshot::{SnapshotError, StateView, last_zxid_of_snapshot};

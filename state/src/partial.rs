@@ -142,7 +142,7 @@ impl PartialState {
             Some(needed) => Err(OutOfScope {
                 needed: self.with_values.clone().unwrap_or(needed),
             }),
-            None => Ok(self.state.apply_command(zxid, command)),
+            None => Ok(self.state.apply(zxid, command)),
         }
     }
 

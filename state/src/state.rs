@@ -73,14 +73,12 @@ impl State {
     }
 
     /// The number that the next sequential child of a znode gets, if the znode exists.
-    #[doc(hidden)]
     pub fn sequence_counter(&self, path: &str) -> Option<u64> {
         let children = self.tree.nodes().child_list(self.tree.find(path)?.id);
         Some(children.map_or(0, |children| children.created))
     }
 
     /// The data of a znode, if it exists and has any. ACLs are not checked.
-    #[doc(hidden)]
     pub fn data_of(&self, path: &str) -> Option<&[u8]> {
         self.tree.nodes().znode(self.tree.find(path)?.id).data
     }
@@ -109,7 +107,6 @@ impl State {
     }
 
     /// The incarnations of all admitted servers.
-    #[doc(hidden)]
     pub fn incarnations(&self) -> &BTreeMap<u64, u64> {
         &self.incarnations
     }
@@ -149,7 +146,6 @@ impl State {
     }
 
     /// Like [`State::ephemerals`], but builds one path at a time, in an order that differs between replicas.
-    #[doc(hidden)]
     pub fn unsorted_ephemerals(
         &self,
         session: SessionId,

@@ -12,7 +12,6 @@ use crate::state::State;
 impl State {
     /// Estimates the steps of a command beyond those that the size of its entry accounts for. Returns `None` if there are more
     /// than `steps_max`, which also bounds the work of the estimate.
-    #[doc(hidden)]
     pub fn steps_to_apply(&self, command: &Command, steps_max: usize) -> Option<usize> {
         let steps = match &command.action {
             Action::CloseSession { session } | Action::ExpireSession { session, .. } => {

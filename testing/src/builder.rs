@@ -139,7 +139,7 @@ impl Builder {
             return Err(Error::Size { asked });
         }
         // The servers share their process with the test, whose own heap must not make them refuse writes.
-        quorate_server::internal::ignore_process_memory();
+        quorate_server::system::memory::ignore_process_memory();
         let folder = tempfile::Builder::new()
             .prefix("quorate-testing-")
             .tempdir()

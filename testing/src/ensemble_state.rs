@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_server::peer_port::Links;
+use quorate_server::peers::Links;
 use tokio::sync::watch;
 
 use crate::Error;

@@ -217,7 +217,6 @@ const ADAPTER: &str = "raft";
 
 /// The modules of `server/src`, from the top layer down. A module may use its own layer and those below it.
 const LAYERS: &[&[&str]] = &[
-    &["compat"],
     &["server", "bootstrap::start", "bootstrap::founder"],
     &["clients"],
     &["admin"],
@@ -272,62 +271,6 @@ fn server_directories_use_only_lower_layers_and_only_the_adapter_names_openraft(
         }
     }
     assert!(uses > 500, "{uses}");
-}
-
-/// The views are re-exported from lower layers, so the order of the layers does not keep internal code from using them.
-#[test]
-fn no_layer_below_compat_names_a_released_view() {
-    let (compat, lower): (Vec<_>, Vec<_>) =
-        server_sources().partition(|(path, _)| path.starts_with("compat"));
-    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
-    let views: Vec<&str> = compat
-        .iter()
-        .flat_map(|(_, text)| text.split("pub struct ").skip(1))
-        .filter_map(|rest| rest.split(is_separator).next())
-        .filter(|name| !name.is_empty())
-        .collect();
-    for name in [
-        "Config",
-        "ExtraConfig",
-        "FullConfig",
-        "TlsSettings",
-        "Services",
-    ] {
-        assert!(views.contains(&name), "{name} is not in compat/: {views:?}");
-    }
-    assert!(lower.len() > 200, "{}", lower.len());
-    for (path, text) in &lower {
-        for line in product_code(text) {
-            let own = line.replace("openraft::Config", "");
-            let view = own.split(is_separator).find(|word| views.contains(word));
-            assert_eq!(view, None, "{}: {line}", path.display());
-        }
-    }
-}
-
-/// Each use of a released command costs a conversion, and fails for a command that is newer than the release.
-#[test]
-fn only_compatibility_code_imports_the_released_commands() {
-    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
-    let mut imports = 0;
-    for (path, text) in server_sources() {
-        // `maker.rs` is compiled only for tests.
-        if path.starts_with("compat") || path.ends_with("compat.rs") || path.ends_with("maker.rs") {
-            continue;
-        }
-        for rest in without_tests(&text).split("use quorate_state::").skip(1) {
-            let import = rest.split(';').next().unwrap();
-            if import.starts_with("internal::") || import.starts_with("kv::") {
-                continue;
-            }
-            imports += 1;
-            let released = import
-                .split(is_separator)
-                .find(|word| ["Action", "Command", "CommandDecoder"].contains(word));
-            assert_eq!(released, None, "{}: {import}", path.display());
-        }
-    }
-    assert!(imports > 30, "{imports}");
 }
 
 /// Whether a code span looks like a test's name: five or more words in snake case, and not a metric.

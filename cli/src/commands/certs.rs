@@ -13,15 +13,14 @@ use std::time::Duration;
 
 use clap::value_parser;
 use quorate_protocol::internal::shell_word;
-use quorate_server::clock::{Clock as _, SystemClock};
 use quorate_server::storage::file::sync_name;
+use quorate_server::system::clock::{Clock as _, SystemClock};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
 };
 
-use crate::Failure;
-use crate::print;
+use crate::{Failure, print};
 
 const AUTHORITY: &str = "ca";
 const CLIENT: &str = "client";

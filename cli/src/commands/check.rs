@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::{Args as _, FromArgMatches as _};
-use quorate_server::config::{FullConfig, Override};
-use quorate_server::offline::Folders;
-use quorate_server::offline::check::{
-    At, LogSummary, Report, SaslAcls, Start, StateSummary, check, check_against,
+use quorate_server::config::{Config, Override};
+use quorate_server::repair::offline::check::{
+    At, LogSummary, Report, SaslAcls, Start, StateSummary, check, check_with_acls,
 };
-use quorate_server::offline::configuration::{self, Verdict};
+use quorate_server::repair::offline::configuration::Verdict;
+use quorate_server::repair::offline::{Folders, configuration};
 use quorate_server::storage::StorageError;
 use serde::Serialize;
 use tracing_subscriber::filter::LevelFilter;
@@ -29,7 +29,7 @@ use super::serve::{self, Serve};
 use crate::shared::files::{self, Form, Place};
 use crate::shared::users::User;
 use crate::{Exit, Failure, jvm_flags, online, print};
-use quorate_server::internal::check_data_access;
+use quorate_server::repair::offline::access::check_data_access;
 
 /// A verb of `check`, and perhaps the name of a folder.
 const PERF: &str = "perf";
@@ -183,7 +183,7 @@ fn check_configuration(
     user: &ServerUser,
     form: &Form,
 ) -> Result<Exit, Failure> {
-    let (mut configuration, mut full) = judge(&place.dir, overrides);
+    let (mut configuration, mut config) = judge(&place.dir, overrides);
     configuration
         .warnings
         .extend(jvm_flags::unread(&place.dir, overrides));
@@ -191,21 +191,21 @@ fn check_configuration(
     if let Some(error) = configuration.error.as_mut().filter(|_| user.is_switched) {
         error.push_str(&format!(" (checked as user {})", access::user_name()));
     }
-    if let Some(full) = full.as_mut().filter(|_| configuration.error.is_none()) {
+    if let Some(config) = config.as_mut().filter(|_| configuration.error.is_none()) {
         if let Some(log_dir) = &place.log_dir {
-            full.config.log_dir.clone_from(log_dir);
+            config.log_dir.clone_from(log_dir);
         }
         configuration
             .warnings
-            .extend(user.warning(&full.config.data_dir));
-        if let Some(error) = user.error(&place.dir, full) {
+            .extend(user.warning(&config.data_dir));
+        if let Some(error) = user.error(&place.dir, config) {
             (configuration.error, exit) = (Some(error), Exit::DataDirectory);
         } else {
             configuration.warnings.extend(user.hidden_paths(&place.dir));
         }
     }
-    let full = full.filter(|_| configuration.error.is_none());
-    let files = full.as_ref().map(check_files);
+    let full = config.filter(|_| configuration.error.is_none());
+    let files = config.as_ref().map(check_files);
     let (files, unchecked) = match files.transpose()? {
         None => (None, None),
         Some(Ok((report, acls))) => {
@@ -234,7 +234,7 @@ fn check_configuration(
 }
 
 /// What a start would say of it, log lines included.
-fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullConfig>) {
+fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<Config>) {
     let lines = Arc::new(Lines::default());
     let log = tracing_subscriber::fmt()
         .with_max_level(LevelFilter::WARN)
@@ -244,8 +244,8 @@ fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullConfig>) {
         .with_target(false)
         .without_time()
         .finish();
-    let (mut verdict, full) =
-        tracing::subscriber::with_default(log, || configuration::check_with(file, overrides));
+    let (mut verdict, config) =
+        tracing::subscriber::with_default(log, || configuration::check(file, overrides));
     let lines = lines.0.lock().unwrap_or_else(PoisonError::into_inner);
     let lines = String::from_utf8_lossy(&lines);
     for line in lines.lines().map(|line| line.trim().to_owned()) {
@@ -254,7 +254,7 @@ fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<FullConfig>) {
             verdict.warnings.push(line);
         }
     }
-    (verdict, full)
+    (verdict, config)
 }
 
 /// Log lines of this command, kept for its own output.
@@ -273,8 +273,8 @@ impl Write for &Lines {
 }
 
 /// The files that a configuration names; or why they cannot be looked at, which is no fault.
-fn check_files(full: &FullConfig) -> Result<Result<(Report, SaslAcls), String>, Failure> {
-    let data_dir = &full.config.data_dir;
+fn check_files(config: &Config) -> Result<Result<(Report, SaslAcls), String>, Failure> {
+    let data_dir = &config.data_dir;
     if !data_dir.exists() {
         let what = format!(
             "{} does not exist yet: the server creates it at startup",
@@ -282,12 +282,12 @@ fn check_files(full: &FullConfig) -> Result<Result<(Report, SaslAcls), String>, 
         );
         return Ok(Err(what));
     }
-    match Folders::lock(data_dir, &full.config.log_dir) {
+    match Folders::lock(data_dir, &config.log_dir) {
         Err(StorageError::Locked { path, holder }) => {
             Ok(Err(format!("{} is in use by {holder}", path.display())))
         }
         folders => {
-            let report = folders.and_then(|folders| check_against(&folders, full));
+            let report = folders.and_then(|folders| check_with_acls(&folders, config));
             report.map(Ok).map_err(files::unusable)
         }
     }

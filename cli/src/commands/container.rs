@@ -376,7 +376,7 @@ fn is_host(name: &str, own: &str) -> bool {
 
 /// Creates the data directory if it is missing, accessible only to its owner.
 pub(super) fn make_data_dir(path: &Path) -> io::Result<()> {
-    quorate_server::internal::create_directories(path, 0o700)
+    quorate_server::system::ownership::create_directories(path, 0o700)
 }
 
 /// Writes `myid` atomically.

@@ -11,21 +11,22 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
-use quorate_server::clock::{Clock as _, SystemClock};
-use quorate_server::founding::{End, Legacy};
-use quorate_server::internal::{
-    UNFINISHED_EXPORT, create_directories, move_zookeeper_files, name_for_old_files, note_exported,
+use quorate_server::bootstrap::files::zookeeper::note_exported;
+use quorate_server::bootstrap::files::zookeeper_fence::{
+    UNFINISHED_EXPORT, move_zookeeper_files, name_for_old_files,
 };
-use quorate_server::offline::Folders;
+use quorate_server::bootstrap::files::{End, Legacy};
+use quorate_server::repair::offline::Folders;
 use quorate_server::storage::file::sync_name;
+use quorate_server::system::clock::{Clock as _, SystemClock};
+use quorate_server::system::ownership::create_directories;
 use quorate_zookeeper_files::{Exported, SUBFOLDER, export};
 use rustix::process::geteuid;
 
-use crate::print;
 use crate::shared::files::{self, Place, Places};
 use crate::shared::past::When;
 use crate::shared::users::name_of;
-use crate::{Exit, Failure};
+use crate::{Exit, Failure, print};
 
 /// Export a server's data for Apache ZooKeeper or as JSON Lines
 #[derive(clap::Args)]

@@ -36,7 +36,7 @@ pub(super) fn wait(file: &Path, full: &FullConfig) -> Result<Outcome, Failure> {
     let runtime = runtime.map_err(|error| failure!(Other: "cannot start a runtime: {error}"))?;
     runtime.block_on(async {
         let mut signals = Signals::new(false)?;
-        let admin = AdminPort::open_full(full, |_| axum::Router::new());
+        let admin = AdminPort::open(&full.config, |_| axum::Router::new());
         tracing::warn!(
             "in maintenance: server {id} does not start while {} lists it",
             file.display()

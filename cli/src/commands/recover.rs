@@ -8,16 +8,17 @@ use std::path::PathBuf;
 
 use clap::value_parser;
 use quorate_protocol::Zxid;
-use quorate_server::clock::{Clock as _, SystemClock};
-use quorate_server::founding::{Holdings, LeftOut, Legacy, OnUndecodable, RenewError, Renewed};
-use quorate_server::random::SystemRandomness;
+use quorate_server::bootstrap::files::{
+    Holdings, LeftOut, Legacy, OnUndecodable, RenewError, Renewed,
+};
 use quorate_server::storage::DataDir;
+use quorate_server::system::clock::{Clock as _, SystemClock};
+use quorate_server::system::random::SystemRandomness;
 use serde::Serialize;
 
-use crate::print;
 use crate::shared::files::{self, Form, Place, Places};
 use crate::shared::holdings;
-use crate::{Exit, Failure};
+use crate::{Exit, Failure, print};
 
 /// Recover from permanent quorum loss, using one server's data
 #[derive(clap::Args)]

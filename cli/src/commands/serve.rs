@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use quorate_etcd::EtcdPort;
 use quorate_server::admin::port::AdminPort;
-use quorate_server::build;
 use quorate_server::config::{ConfigWarning, FullConfig};
 use quorate_server::environment::Environment;
-use quorate_server::network::SystemNetwork;
 use quorate_server::peers::Links;
 use quorate_server::storage::DataDir;
-use quorate_server::system::threads;
+use quorate_server::system::network::SystemNetwork;
+use quorate_server::system::{build, threads};
 use quorate_server::{Server, StartError};
 use rustix::net::SendFlags;
 use tokio::runtime::Handle;
@@ -116,14 +115,14 @@ async fn serve(full: FullConfig, given: &Serve, prints_link: bool) -> Result<Exi
     let patience =
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
     let waits_for_others = config.is_ensemble() && !DataDir::is_used(&config.data_dir);
-    let etcd = EtcdPort::open_with(&SystemNetwork, &config, &full.extra.etcd).map_err(|(address, error)| {
+    let etcd = EtcdPort::open(&SystemNetwork, &config).map_err(|(address, error)| {
         if address.port() == 0 {
             return failure!(Bind: "cannot listen for etcd clients ({error}): check the address, and that no other process uses it");
         }
         failure!(Bind: "cannot bind the etcd port {address} ({error}): stop the process that is using it, or choose \
             another port with etcdPort or --etcd-port")
     })?;
-    let admin = AdminPort::open_full(&full, |handle| {
+    let admin = AdminPort::open(&config, |handle| {
         let bootstrap = bootstrap::endpoint::routes(&config, given.bootstrap_token_file.clone());
         quorate_console::pages(handle, &config, CommandLine).merge(bootstrap)
     });
@@ -142,8 +141,8 @@ async fn serve(full: FullConfig, given: &Serve, prints_link: bool) -> Result<Exi
         }
     };
     let mut server = started.or_fail(Exit::Other)?.map_err(refuse_to_start)?;
-    admin.serves(server.services());
-    etcd.serves(Some(server.services()));
+    admin.serves(server.node());
+    etcd.serves(Some(server.node()));
     loop {
         let ports = (config.admin.address.and(Some(&admin)), &etcd);
         let end = tokio::select! {
@@ -166,8 +165,8 @@ async fn serve(full: FullConfig, given: &Serve, prints_link: bool) -> Result<Exi
             }
         };
         server = restarted.or_fail(Exit::Other)?.map_err(refuse_to_start)?;
-        admin.serves(server.services());
-        etcd.serves(Some(server.services()));
+        admin.serves(server.node());
+        etcd.serves(Some(server.node()));
     }
     admin.stops();
     etcd.close().await;
@@ -232,7 +231,7 @@ async fn attend(
     loop {
         tokio::select! {
             () = ready(server, etcd, patience, is_etcd), if !is_ready => {
-                if server.services().extra_config().zookeeper_port_enabled {
+                if server.node().config.zookeeper_port_enabled {
                     tracing::info!(address = %server.client_address(), "serving clients");
                 } else {
                     tracing::info!("serving clients on the etcd port only");
@@ -287,7 +286,7 @@ async fn ready(server: &Server, etcd: &EtcdPort, patience: Duration, is_etcd: bo
     let mut serves = std::pin::pin!(async {
         server.ready().await;
         // ZooKeeper's clients do not wait for the etcd API, which a rolling restart opens only at its end.
-        if is_etcd || !server.services().extra_config().zookeeper_port_enabled {
+        if is_etcd || !server.node().config.zookeeper_port_enabled {
             etcd.ready().await;
         }
     });

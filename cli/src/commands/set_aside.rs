@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use quorate_protocol::internal::shell_word;
-use quorate_server::internal::{
-    create_directories, ensure_file, is_stored_file, move_zookeeper_files,
-};
+use quorate_server::bootstrap::files::zookeeper_fence::move_zookeeper_files;
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::{replace, sync_name};
+use quorate_server::storage::set_aside::is_stored_file;
+use quorate_server::system::ownership::{create_directories, ensure_file};
 use quorate_zookeeper_files::SUBFOLDER;
 
 use crate::shared::backups::RECEIVED;

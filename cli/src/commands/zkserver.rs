@@ -20,15 +20,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, FromArgMatches};
-use quorate_server::config::{Config, Secret, Store, TlsSettings};
-use quorate_server::tls;
+use quorate_server::config::{Config, Secret, Store, TlsPortSettings};
+use quorate_server::security::tls;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use self::pid_file::{Owner, lock_holder};
 use super::container;
 use super::serve::Serve;
-use crate::print;
-use crate::{Exit, Failure, OrFail as _, jvm_flags, logging};
+use crate::{Exit, Failure, OrFail as _, jvm_flags, logging, print};
 
 /// How long `start` checks that the server stays up. The original script waits equally long.
 const START_LOOK: Duration = Duration::from_secs(1);
@@ -327,7 +326,7 @@ fn ask_by_tls(config: &Config, address: SocketAddr) -> io::Result<String> {
     match &config.tls.client {
         Some(own) => answer.or_else(|_| {
             let client = as_client(own.clone());
-            tls::ask(own, &client, address, "srvr", ANSWER_LIMIT)
+            tls::probe::ask(own, &client, address, "srvr", ANSWER_LIMIT)
         }),
         None => answer,
     }
@@ -335,7 +334,7 @@ fn ask_by_tls(config: &Config, address: SocketAddr) -> io::Result<String> {
 
 /// Returns the client's TLS settings: the stores that `CLIENT_JVMFLAGS` names for ZooKeeper's
 /// client, or else the server's own.
-fn as_client(mut settings: TlsSettings) -> TlsSettings {
+fn as_client(mut settings: TlsPortSettings) -> TlsPortSettings {
     let flags = jvm_flags::properties("CLIENT_JVMFLAGS");
     let store = |name: &str| {
         let flag = |key: &str| {

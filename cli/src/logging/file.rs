@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate_server::internal::RotatingFile;
+use quorate_server::system::rotating_file::RotatingFile;
 
 /// How long a file that could not be opened is left alone.
 const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(5);

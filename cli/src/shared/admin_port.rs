@@ -14,7 +14,7 @@ use axum::http::{HeaderValue, Request, Response, StatusCode, header};
 use quorate_client::TlsOptions;
 use quorate_server::admin::access::{ACCESS_FILE, LOCAL_SCHEME};
 use quorate_server::config::DEFAULT_ADMIN_PORT;
-use quorate_server::network::tls::{ServerName, is_refusal};
+use quorate_server::system::network::tls::{ServerName, is_refusal};
 use serde_json::Value;
 
 use super::files::Places;

@@ -4,7 +4,7 @@ use std::io::BufRead;
 use std::path::{Path, PathBuf};
 
 use quorate_server::config::FullConfig;
-use quorate_server::internal::receive_values;
+use quorate_server::repair::history::remote::receive_values;
 use quorate_server::repair::history::{Excerpt, Moment, Overview, Timeline};
 
 use super::admin_port::{AdminPort, DEFAULT_LIMIT, Login, is_host_and_port};
@@ -118,7 +118,7 @@ impl HistorySource {
 fn archive_of(place: &Path) -> Result<Timeline, Failure> {
     let full = place.is_file().then(|| FullConfig::load(Some(place), &[]));
     let full = full.transpose().or_fail(Exit::Usage)?;
-    let Some(root) = full.and_then(|(full, _)| full.extra.archive_dir) else {
+    let Some(root) = full.and_then(|(full, _)| full.config.archive_dir) else {
         bail!(Usage: "--archive: {} is not a zoo.cfg with quorate.archiveDir: pass the archive directory to --from",
             place.display());
     };

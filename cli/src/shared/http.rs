@@ -14,8 +14,8 @@ use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use quorate_server::network::Stream;
-use quorate_server::network::tls::{ClientConfig, ServerName};
+use quorate_server::system::network::Stream;
+use quorate_server::system::network::tls::{ClientConfig, ServerName};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

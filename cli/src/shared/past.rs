@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use quorate_protocol::Zxid;
-use quorate_server::offline::Folders;
 use quorate_server::repair::history::{
     Candidate, HistoryError, Moment, Past, Stamp, Timeline, is_archive,
 };
+use quorate_server::repair::offline::Folders;
 use quorate_state::State;
 
 use super::files::{self, Places};

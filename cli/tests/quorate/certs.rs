@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use quorate_server::config::FullConfig;
-use quorate_server::tls::Credentials;
+use quorate_server::security::tls::Credentials;
 use tempfile::TempDir;
 
 use crate::run::{assert_names, quorate, said, text};
@@ -51,7 +51,7 @@ fn the_lines_that_are_printed_start_a_server() {
         FullConfig::load(Some(&config), &[]).expect("a configuration");
     assert!(warnings.is_empty(), "{warnings:?}");
     for settings in [config.tls.client, config.tls.peers] {
-        let credentials = Credentials::load(&settings.expect("TLS is asked for"));
+        let credentials = Credentials::load_at(&settings.expect("TLS is asked for"), Vec::new());
         let expires_at = credentials.expect("good files").expires_at();
         assert!(expires_at.is_some());
     }

@@ -5,8 +5,8 @@ use std::process::Output;
 
 use quorate_client::TlsOptions;
 use quorate_ports::reserve_port;
-use quorate_server::network::Stream;
-use quorate_server::network::tls::ServerName;
+use quorate_server::system::network::Stream;
+use quorate_server::system::network::tls::ServerName;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

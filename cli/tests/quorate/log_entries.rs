@@ -7,7 +7,7 @@ use quorate_checker::History;
 use quorate_checker::history::{Log, LogEntry};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{AclEntry, Id, Password, Perms, SessionId, Zxid, request};
-use quorate_server::internal::Contents;
+use quorate_server::repair::offline::contents::Contents;
 use quorate_state::{Action, Command, Configuration, Connection, Origin, Rules, Write};
 
 #[expect(dead_code, reason = "the program reads entries from files")]
@@ -127,6 +127,7 @@ fn actions() -> Vec<Action> {
         session,
         identities: Arc::clone(&identities),
         write,
+        advances_enabled: false,
     }));
     actions
 }

@@ -8,7 +8,7 @@ use quorate_protocol::Response;
 use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
 use quorate_protocol::internal::shell_word;
 use quorate_server::locks::describe_client;
-use quorate_server::services::Services;
+use quorate_server::serving::node::Node;
 use quorate_state::Query;
 
 use crate::failure::Failure;
@@ -69,7 +69,7 @@ pub(crate) async fn last(visit: &Visit) -> Shown {
     ))
 }
 
-fn author(server: &Services, change: &Changed) -> Option<String> {
+fn author(server: &Node, change: &Changed) -> Option<String> {
     server.replica.inspect(|state| {
         let (session, identities) = state.author_of(change.zxid)?;
         Some(format!(

@@ -2,12 +2,12 @@
 
 use futures_util::future::join;
 use maud::{Markup, html};
-use quorate_server::consensus::leadership::Leadership;
+use quorate_server::health::reports;
 use quorate_server::peers::wire::ServerReport;
+use quorate_server::raft::leadership::Leadership;
 
 use crate::host::{Context, Glance};
-use crate::page::Shown;
-use crate::page::{action, badge, bytes, count, maybe, moment, said, table, trouble};
+use crate::page::{Shown, action, badge, bytes, count, maybe, moment, said, table, trouble};
 use crate::text::escaped;
 use crate::views::sessions::EtcdClients;
 use crate::visit::Visit;
@@ -15,7 +15,7 @@ use crate::visit::Visit;
 pub(crate) async fn own(visit: &Visit) -> Shown {
     let server = visit.server()?;
     let (reports, etcd) = join(
-        server.consensus.reports(&[], None),
+        reports::collect(&server.health, &[], None),
         EtcdClients::of(&server),
     )
     .await;
@@ -31,8 +31,8 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
         .map(|report| report.applied)
         .max()
         .unwrap_or(0);
-    let listed = server.consensus.members().listed();
-    let diagnosis = server.consensus.diagnosis();
+    let listed = server.membership.listed();
+    let diagnosis = server.health.diagnosis();
     let is_drained = server.drain.is_draining();
     let ms = |us: Option<u64>| maybe(us.map(|us| format!("{:.1} ms", us as f64 / 1000.0)));
     let row = |(id, report): (&u64, &Option<ServerReport>)| {

@@ -1,8 +1,8 @@
 //! Who held locks and led elections, when, and why that ended.
 
 use maud::{Markup, html};
-use quorate_server::locks::{Cause, Tenure};
-use quorate_server::serving::services::Services;
+use quorate_server::locks::{Cause, HistoryQuery, Tenure};
+use quorate_server::serving::node::Node;
 
 use super::timeline;
 use crate::page::{Shown, foreign, lock_link, maybe, moment, said, span, table};
@@ -29,8 +29,10 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) async fn read(visit: &Visit, server: &Services, path: &str) -> Self {
-        let history = server.lock_history(path).await;
+    pub(super) async fn read(visit: &Visit, server: &Node, path: &str) -> Self {
+        let history = server
+            .query_lock_history(&HistoryQuery::new(path, None, None))
+            .await;
         let mut tenures = history.tenures;
         tenures.retain(|it| visit.may_read_tenure(server, it));
         tenures.sort_by_key(|it| {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use maud::{Markup, html};
 use quorate_client::SessionId;
+use quorate_server::health::reports;
 use quorate_server::locks::{Contender, ETCD_PREFIX, Kind, Lock, Record, Revocation, lock_of};
-use quorate_server::serving::services::Services;
+use quorate_server::serving::node::Node;
 
 use super::graph;
 use super::lock_history::History;
@@ -29,9 +30,9 @@ const CONTENDERS_SHOWN: usize = 50;
 const STEP: usize = 200;
 
 /// Returns the server if its view of the locks is current.
-fn serving(visit: &Visit) -> Result<std::sync::Arc<Services>, Failure> {
+fn serving(visit: &Visit) -> Result<std::sync::Arc<Node>, Failure> {
     let server = visit.may_read()?;
-    if !server.consensus.may_serve() {
+    if !server.readiness.may_serve() {
         bail!(Unavailable: "This server has no quorum, so it does not know the current holders: use another server");
     }
     Ok(server)
@@ -56,11 +57,11 @@ pub(crate) fn read(visit: &Visit, path: &str) -> Result<Option<Lock>, Failure> {
 }
 
 /// Returns true if a holder reads requests to release its lock. A revocable Curator lock watches its own znode for them.
-pub(crate) async fn obeys(server: &Services, lock: &Lock, holder: &Contender) -> bool {
+pub(crate) async fn obeys(server: &Node, lock: &Lock, holder: &Contender) -> bool {
     match lock.revocation(holder) {
         Revocation::Obeys => true,
         Revocation::IfRevocable => {
-            let reports = server.consensus.reports(&[], Some(&holder.path)).await;
+            let reports = reports::collect(&server.health, &[], Some(&holder.path)).await;
             let mut watchers = reports.into_values().flatten().flat_map(|it| it.watchers);
             watchers.any(|(session, _)| session == holder.session)
         }
@@ -69,12 +70,7 @@ pub(crate) async fn obeys(server: &Services, lock: &Lock, holder: &Contender) ->
 }
 
 /// How long a contender keeps its place if its client is not heard from again.
-fn lease_left(
-    lock: &Lock,
-    contender: &Contender,
-    server: &Services,
-    contacts: &Contacts,
-) -> Markup {
+fn lease_left(lock: &Lock, contender: &Contender, server: &Node, contacts: &Contacts) -> Markup {
     let left_ms = match lock.is_etcd() {
         true => server.replica.lease_left_ms(contender.session),
         false => SessionId::new(contender.session).and_then(|session| contacts.left_ms(session)),
@@ -208,7 +204,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
 }
 
 /// Returns the lock for which clients queue in `directory`. A semaphore has a separate directory for that.
-fn lock_of_queue(server: &Services, directory: &str) -> String {
+fn lock_of_queue(server: &Node, directory: &str) -> String {
     let exists = |path: &str| server.replica.inspect(|state| state.stat(path).is_some());
     let contender = below(directory, "lock-0000000000");
     let lock = lock_of(&contender, exists).filter(|_| !directory.starts_with(ETCD_PREFIX));
@@ -216,7 +212,7 @@ fn lock_of_queue(server: &Services, directory: &str) -> String {
 }
 
 /// Without its index, a server would show every lock as free.
-fn check_indexed(server: &Services) -> Result<(), Failure> {
+fn check_indexed(server: &Node) -> Result<(), Failure> {
     if server.locks().is_suspended() {
         bail!(Unavailable: "This server has too many lock contenders to list them: use `quorate who PATH`, or add memory");
     }
@@ -262,7 +258,7 @@ fn penalties(lock: &Lock, now_ms: i64) -> Markup {
 }
 
 /// A lock without contenders, if its znode exists and does not belong to another recipe.
-fn vacant(visit: &Visit, server: &Services, path: &str) -> Option<Lock> {
+fn vacant(visit: &Visit, server: &Node, path: &str) -> Option<Lock> {
     if path.starts_with(ETCD_PREFIX) {
         return Some(Lock::new(path, None, Vec::new()));
     }

@@ -7,17 +7,17 @@ use futures_util::future::join;
 use maud::{Markup, html};
 use quorate_client::SessionId;
 use quorate_protocol::Response;
-use quorate_server::ClientUsage;
-use quorate_server::consensus::reports::REPORTED_MAX;
+use quorate_server::health::reports::{self, REPORTED_MAX};
 use quorate_server::locks::lock_of;
 use quorate_server::peers::wire::ClientReport;
-use quorate_server::serving::services::Services;
+use quorate_server::serving::node::Node;
+use quorate_server::traffic::ClientUsage;
 use quorate_state::Query;
 
 use crate::failure::Failure;
-use crate::page::{Shown, lock_link};
 use crate::page::{
-    action, age, count, foreign, link, maybe, said, session_link, span, table, znode_link,
+    Shown, action, age, count, foreign, link, lock_link, maybe, said, session_link, span, table,
+    znode_link,
 };
 use crate::text::escaped;
 use crate::visit::Visit;
@@ -38,11 +38,9 @@ pub(crate) struct Contacts {
 }
 
 impl Contacts {
-    pub(crate) async fn of(server: &Services, sessions: &[SessionId]) -> Self {
+    pub(crate) async fn of(server: &Node, sessions: &[SessionId]) -> Self {
         let mut all = Self::default();
-        for report in server
-            .consensus
-            .reports(sessions, None)
+        for report in reports::collect(&server.health, sessions, None)
             .await
             .into_values()
             .flatten()
@@ -73,7 +71,7 @@ pub(crate) struct EtcdClients {
 
 impl EtcdClients {
     /// Returns `None` if the etcd API is not enabled.
-    pub(crate) async fn of(server: &Arc<Services>) -> Option<Self> {
+    pub(crate) async fn of(server: &Arc<Node>) -> Option<Self> {
         if server.replica.inspect(|state| state.kv().is_none()) {
             return None;
         }
@@ -123,7 +121,7 @@ pub(crate) fn id_of(text: &str) -> Result<SessionId, Failure> {
     )
 }
 
-async fn listed(visit: &Visit, server: &Services, ids: &[SessionId]) -> Markup {
+async fn listed(visit: &Visit, server: &Node, ids: &[SessionId]) -> Markup {
     let contacts = Contacts::of(server, ids).await;
     let shows_users = visit.may_read().is_ok();
     let rows = ids.iter().filter_map(|id| {

@@ -5,7 +5,8 @@ use maud::{Markup, html};
 use quorate_client::{AclEntry, Perms, SessionId, Stat};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{ExtendedRead, GetChildrenAfter, Page};
-use quorate_server::serving::services::Services;
+use quorate_server::health::reports;
+use quorate_server::serving::node::Node;
 use quorate_state::{OpError, Query, State};
 
 use crate::data;
@@ -97,7 +98,7 @@ pub(crate) fn refusal(path: &str, error: &OpError) -> Failure {
 
 pub(crate) fn children(
     visit: &Visit,
-    server: &Services,
+    server: &Node,
     state: &State,
     (path, after): (&str, &str),
     limit: i32,
@@ -121,7 +122,7 @@ pub(crate) fn children(
 /// The data and the stat of a znode.
 pub(crate) fn contents(
     visit: &Visit,
-    server: &Services,
+    server: &Node,
     state: &State,
     path: &str,
 ) -> Result<(Vec<u8>, Stat), OpError> {
@@ -166,7 +167,7 @@ pub(crate) async fn znode(visit: &Visit) -> Shown {
         Ok((data, page, stats, acl))
     });
     let (data, page, stats, acl) = read.map_err(|error| refusal(path, &error))?;
-    let reports = server.consensus.reports(&[], Some(path)).await;
+    let reports = reports::collect(&server.health, &[], Some(path)).await;
     let watchers = reports.iter().flat_map(|(id, report)| {
         report
             .iter()

@@ -1,10 +1,9 @@
 //! Who uses what: rates by client and by namespace, for both ports and all servers.
 
 use maud::{Markup, html};
-use quorate_server::Rates;
+use quorate_server::traffic::Rates;
 
-use crate::page::Shown;
-use crate::page::{bytes, count, foreign, said, table};
+use crate::page::{Shown, bytes, count, foreign, said, table};
 use crate::visit::Visit;
 
 const LINES_MAX: usize = 50;

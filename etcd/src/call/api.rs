@@ -4,11 +4,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_server::config::EtcdOptions;
-use quorate_server::consensus::leadership::Leadership;
+use quorate_server::config::EtcdSettings;
 use quorate_server::metrics::GrpcMethod;
-use quorate_server::services::Services;
+use quorate_server::raft::leadership::Leadership;
 use quorate_server::serving::kv_client::KvClient;
+use quorate_server::serving::node::Node;
 use quorate_server::system::log_limit::LogLimit;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ const LOOKS_WITHOUT_LEADER: u32 = 15;
 
 /// What all calls to one run of a server share.
 pub(crate) struct Api {
-    pub(crate) server: Arc<Services>,
+    pub(crate) server: Arc<Node>,
     pub(crate) watches: Watches,
     pub(crate) tokens: Tokens,
     /// One page of metrics, or one hash of all keys, is made at a time.
@@ -71,11 +71,11 @@ pub(crate) struct Peer {
 }
 
 impl Api {
-    pub(crate) fn new(server: Arc<Services>) -> Self {
+    pub(crate) fn new(server: Arc<Node>) -> Self {
         let register = |it: &Method| server.metrics.grpc.method(it.path, !it.streams());
         Self {
             watches: Watches::new(Arc::clone(&server.replica)),
-            tokens: Tokens::new(server.extra_config().etcd.token_ttl),
+            tokens: Tokens::new(server.config.etcd.token_ttl),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
             method_metrics: METHODS.iter().map(register).collect(),
             scans: Turns::new(1),
@@ -88,8 +88,8 @@ impl Api {
         }
     }
 
-    pub(crate) fn options(&self) -> &EtcdOptions {
-        &self.server.extra_config().etcd
+    pub(crate) fn options(&self) -> &EtcdSettings {
+        &self.server.config.etcd
     }
 
     /// Tells streams when there has been no leader for a while. It never ends.

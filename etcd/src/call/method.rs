@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
-use quorate_server::consensus::leadership::Leadership;
+use quorate_server::raft::leadership::Leadership;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Code, Status};

@@ -1,6 +1,6 @@
 //! The service Auth: logging in, and the administration of users and roles.
 
-use quorate_server::audit::{Outcome, Record};
+use quorate_server::security::audit::{Outcome, Record};
 use quorate_state::kv::{self, Access, Auth, AuthChange, Error, ROOT, Request, Secret};
 use tonic::{Code, Status};
 

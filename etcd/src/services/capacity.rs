@@ -1,6 +1,6 @@
 //! Reports the limits that etcd's `Status` lacks, so that `quorate undo` can check them before its first write.
 
-use quorate_state::internal::{ETCD_VERSION_BYTES, VERSION_BYTES};
+use quorate_state::{ETCD_VERSION_BYTES, VERSION_BYTES};
 use tonic::Status;
 
 use crate::call::Call;
@@ -14,7 +14,7 @@ pub(super) async fn report(call: Call, _: Empty) -> Result<CapacityResponse, Sta
         counts_keys,
         left,
     };
-    let version_bytes = match call.server().kv_quota_counts_like_etcd() {
+    let version_bytes = match call.server().config.etcd.quota_like_etcd {
         true => ETCD_VERSION_BYTES,
         false => VERSION_BYTES,
     };

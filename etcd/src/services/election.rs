@@ -5,7 +5,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use quorate_server::tasks;
+use quorate_server::system::tasks;
 use quorate_state::kv::{
     Answer, Compare, Delete, Done, Error, Keys, Op, Pair, Put, Range, Relation, Request, Sort,
     SortBy, Target, Txn,
@@ -179,7 +179,7 @@ async fn win(
     );
     // In a task, so that a key which is made after the caller has gone is deleted as well.
     let waits = Arc::new(());
-    let entering = tasks::spawn(call.server().outside_pauses(Place::take(
+    let entering = tasks::spawn(call.server().replica.pause().outside(Place::take(
         call.clone(),
         Arc::downgrade(&waits),
         key.clone(),
@@ -274,7 +274,7 @@ impl Drop for Place {
             let leave = only_if(key.clone(), Target::Mod(self.created_at), delete(key));
             // If this fails, the key goes with its lease.
             let leave = async move { call.write(leave).await.ok() };
-            tasks::spawn(self.call.server().outside_pauses(leave));
+            tasks::spawn(self.call.server().replica.pause().outside(leave));
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_server::consensus::Role;
-use quorate_server::consensus::hand_over::HandOverError;
-use quorate_server::consensus::leadership::Leadership;
+use quorate_server::leadership::HandOverError;
+use quorate_server::raft::Role;
+use quorate_server::raft::leadership::Leadership;
 use quorate_state::kv::{Note, Request, Store};
 use tonic::{Code, Status};
 
@@ -175,13 +175,13 @@ pub(super) async fn move_leader(
     if !matches!(call.leadership(), Leadership::Mine { .. }) {
         return Err(etcd(Code::FailedPrecondition, "not leader"));
     }
-    let consensus = &call.server().consensus;
+    let server = call.server();
     let bad = || etcd(Code::FailedPrecondition, "bad leader transferee");
-    let mut members = consensus.members().listed().into_iter();
+    let mut members = server.membership.listed().into_iter();
     let to = members
         .find(|member| member_id(member.server) == request.target_id)
         .ok_or_else(bad)?;
-    match consensus.hand_over(Some(to.server)).await {
+    match server.leadership.hand_over(Some(to.server)).await {
         Ok(_) => Ok(Acknowledgement::default()),
         Err(HandOverError::NoVoter { .. }) => Err(bad()),
         Err(error) => Err(Status::unavailable(format!("quorate: {error}"))),

@@ -1,8 +1,8 @@
 //! The service Cluster: the list of members, and changes to it.
 
 use http::Uri;
-use quorate_server::network::unix::PEER_PREFIX;
 use quorate_server::serving::kv_members::{KvMember, MemberChange, MemberError};
+use quorate_server::system::network::unix::PEER_PREFIX;
 use tonic::{Code, Status};
 
 use crate::call::{Call, member_id};

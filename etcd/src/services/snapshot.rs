@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_etcd_files::Snapshot;
-use quorate_server::consensus::leadership::Leadership;
-use quorate_server::tasks;
+use quorate_server::raft::leadership::Leadership;
+use quorate_server::system::tasks;
 use quorate_state::kv::View;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;

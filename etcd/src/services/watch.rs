@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_server::MemoryClaim;
 use quorate_server::serving::kv_client::AdmittedWatch;
+use quorate_server::serving::memory::MemoryClaim;
 use quorate_state::kv::{Access, Error, Keys, Op, Range, Store};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;

@@ -9,7 +9,7 @@ use super::json::Json;
 use super::visitor::Visitor;
 use super::{listings, monitor, status};
 use crate::config::{Member, PeerAddress, Role as MemberRole};
-use crate::consensus::Role;
+use crate::raft::Role;
 use crate::raft::leadership::Leadership;
 use crate::replica::outbox::Outbox;
 use crate::serving::node::Node;

@@ -1,5 +1,7 @@
 //! The table of the admin port's commands, with the authority that each needs. `tests/end-to-end/entry_points/README.md` has the same rows.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::answers::{self, Data};
 use super::json::Json;
 use super::listings::Listed;
@@ -143,7 +145,7 @@ pub(super) static COMMANDS: &[Command] = &[
         Act::OfTheProcess(answers::environment),
     ),
     look(&["get_trace_mask", "gtmk"], |server| {
-        answers::trace_mask(server.trace_mask.get())
+        answers::trace_mask(server.trace_mask.load(Relaxed))
     }),
     look(&["hash"], answers::digests),
     on_all_data(Method::Get, &["history"], Act::History),
@@ -239,7 +241,7 @@ fn set_trace_mask(server: &Node, query: &Query) -> Result<Data, String> {
     let mask = given
         .parse()
         .map_err(|_| format!("setTraceMask requires long traceMask argument, got {given}"))?;
-    server.trace_mask.set(mask);
+    server.trace_mask.store(mask, Relaxed);
     Ok(answers::trace_mask(mask))
 }
 

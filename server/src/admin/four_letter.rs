@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use super::listings::Listed;
 use super::visitor::Visitor;
 use super::{keeper, listings, monitor, peers, status};
-pub use crate::compat::served::answer;
 use crate::config::FourLetterWords;
 use crate::serving::node::Node;
 
@@ -101,7 +100,7 @@ const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requ
 const STARTING: &str = "the server is starting: it is loading its data or waiting for its peers";
 
 /// The answer to `word`; `None` while more of the command (`stmk`'s mask, the number) is to come.
-pub(crate) fn respond(
+pub fn respond(
     server: &Node,
     visitor: &Visitor,
     word: Word,
@@ -126,9 +125,7 @@ pub(crate) fn respond(
     }
     Some(match word {
         Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk => {
-            return server
-                .trace_mask
-                .with(|mask| of_the_process(mask, word, number));
+            return of_the_process(&server.trace_mask, word, number);
         }
         Word::Isro if server.is_read_only() => "ro".to_owned(),
         Word::Isro => "rw".to_owned(),
@@ -227,7 +224,7 @@ fn of_the_process(trace_mask: &AtomicI64, word: Word, number: Option<i64>) -> Op
 #[cfg(test)]
 mod tests {
     use super::{Word, refusal};
-    use crate::config::Settings;
+    use crate::config::Config;
 
     #[test]
     fn a_word_is_known_by_its_four_letters_and_in_no_other_case() {
@@ -257,7 +254,7 @@ mod tests {
     /// Some of the others look at every watch, and some change what monitors see.
     #[test]
     fn only_srvr_and_isro_are_answered_unless_more_is_asked_for() {
-        let words = Settings::load(None, &[]).unwrap().0.four_letter_words;
+        let words = Config::load(None, &[]).unwrap().0.four_letter_words;
         let answered = Word::ALL
             .into_iter()
             .filter(|(word, ..)| refusal(&words, *word).is_none());

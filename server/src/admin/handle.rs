@@ -7,8 +7,9 @@ use quorate_protocol::Id;
 
 use super::access::authorize;
 use super::http::Peer;
-use super::port::{Shared, View};
+use super::port::Shared;
 use super::{commands, run};
+use crate::serving::node::Node;
 
 /// See the module.
 #[derive(Clone)]
@@ -21,9 +22,13 @@ impl std::fmt::Debug for AdminHandle {
 }
 
 impl AdminHandle {
-    /// Returns the view that the running server was attached with, or why no server is running.
-    pub(crate) fn view(&self) -> Result<View, &'static str> {
-        self.0.running().map(|(_, view)| view)
+    /// Returns the running server.
+    ///
+    /// # Errors
+    ///
+    /// The reason why no server is running.
+    pub fn node(&self) -> Result<Arc<Node>, &'static str> {
+        self.0.node()
     }
 
     /// Judges what the header `Authorization` would show, and writes that down as `operation`.

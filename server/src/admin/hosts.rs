@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use axum::http::{HeaderMap, header};
 
-use crate::config::Settings;
+use crate::config::Config;
 
 /// Domains that public DNS does not delegate (RFC 6761, RFC 6762, RFC 8375, ICANN's `internal`), the conventional
 /// `localdomain`, and Kubernetes' `svc`.
@@ -28,7 +28,7 @@ pub(super) enum AllowedHosts {
 }
 
 impl AllowedHosts {
-    pub(super) fn new(config: &Settings) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let listed = &config.admin.allowed_hosts;
         let address = config.admin.address;
         let is_exposed = address.is_some_and(|address| !address.ip().is_loopback());
@@ -87,7 +87,7 @@ mod tests {
         for name in more {
             headers.insert(*name, "x".parse().unwrap());
         }
-        AllowedHosts::new(&Settings::load(Some(&file), &[]).unwrap().0).allow(&headers)
+        AllowedHosts::new(&Config::load(Some(&file), &[]).unwrap().0).allow(&headers)
     }
 
     #[test]

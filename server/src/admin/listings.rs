@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_protocol::SessionId;
 
 use super::visitor::Visitor;
-use crate::consensus::Role;
+use crate::raft::Role;
 use crate::replica::outbox::Outbox;
 use crate::serving::memory::{LowMemory, MemoryClaim};
 use crate::serving::node::Node;

@@ -10,7 +10,7 @@ mod monitor;
 mod peers;
 pub mod samples;
 mod status;
-pub(crate) mod visitor;
+pub mod visitor;
 
 #[cfg(feature = "http")]
 pub mod access;

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use super::metrics::{families, lines_of_mntr};
 use super::status::{mode, version};
 use super::visitor::Visitor;
-use crate::consensus::Role;
+use crate::raft::Role;
 use crate::serving::node::Node;
 
 pub(super) fn mntr(server: &Node, visitor: &Visitor) -> String {

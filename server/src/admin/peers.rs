@@ -5,7 +5,7 @@
 //! they are, so all servers say the same. The leader adds a line if a membership change is stuck: `stuck`, the seconds
 //! without progress, and the reason.
 //!
-//! The line `diagnosis` has this server's [`Diagnosis`](crate::consensus::vitals::Diagnosis) as JSON.
+//! The line `diagnosis` has this server's [`Diagnosis`](crate::health::diagnosis::Diagnosis) as JSON.
 //!
 //! The last lines describe this server only. Each [condition](crate::serving::conditions) has a line with `condition`, its
 //! name and an explanation, and a line with `warning` has the same form. A server that does not enforce hard quotas adds

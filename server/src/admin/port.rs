@@ -6,7 +6,6 @@
 //! If the port accepts only TLS, a second listener on loopback serves the commands of this machine, which have the local key and
 //! need no certificate. So a server can be drained and backed up even after its certificate has expired.
 
-use std::any::Any;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,24 +29,21 @@ use super::json::Json;
 use super::status;
 use crate::admin::http::{self, Peer};
 use crate::admin::metrics::prometheus;
-use crate::config::{AdminSettings, ClientAuth, Settings};
+use crate::config::{AdminSettings, ClientAuth, Config};
+use crate::health::{Check, Facts, Question, Report};
 use crate::raft::leadership::Leadership;
 use crate::security::tls::{HttpTls, ServerTls};
-use crate::serving::health::{Check, Facts, Question, Report};
 use crate::serving::node::Node;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::PlainClients;
 use crate::system::network::{Listener, Stream};
 use crate::system::tasks;
 
-/// The released view of a running server. Only `compat/` knows its type.
-pub(crate) type View = Arc<dyn Any + Send + Sync>;
-
 /// What is there to be asked.
 #[derive(Clone)]
 enum Phase {
     Starting,
-    Running(Arc<Node>, View),
+    Running(Arc<Node>),
     Stopping,
 }
 
@@ -88,7 +84,7 @@ impl std::fmt::Debug for AdminPort {
 
 impl AdminPort {
     /// Opens the port, unless it is disabled, for a server that is about to start. `pages` returns further routes.
-    pub(crate) fn new(config: &Settings, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
+    pub fn open(config: &Config, pages: impl FnOnce(AdminHandle) -> Router) -> Self {
         let shared = Arc::new(Shared {
             config: config.admin.clone(),
             data_dir: config.data_dir.clone(),
@@ -127,9 +123,9 @@ impl AdminPort {
         Some((url, self.shared.key.as_str()))
     }
 
-    /// Serves requests from `node` from now on. [`AdminHandle`] hands out `view`.
-    pub(crate) fn attach(&self, node: Arc<Node>, view: View) {
-        *self.shared.phase.lock() = Phase::Running(node, view);
+    /// Serves requests from `node` from now on. Call it once the server has started.
+    pub fn serves(&self, node: &Arc<Node>) {
+        *self.shared.phase.lock() = Phase::Running(Arc::clone(node));
         self.shared.leave_key();
     }
 
@@ -236,7 +232,7 @@ async fn outside_pauses(
     next: Next,
 ) -> Response {
     let pause = match &*shared.phase.lock() {
-        Phase::Running(server, _) => Arc::clone(server.replica.pause()),
+        Phase::Running(server) => Arc::clone(server.replica.pause()),
         _ => Arc::default(),
     };
     pause.outside(next.run(request)).await
@@ -331,13 +327,8 @@ fn router(shared: Arc<Shared>) -> Router {
 impl Shared {
     /// Returns the running server, or why there is none.
     pub(super) fn node(&self) -> Result<Arc<Node>, &'static str> {
-        self.running().map(|(node, _)| node)
-    }
-
-    /// Like [`Shared::node`], with the server's released view.
-    pub(super) fn running(&self) -> Result<(Arc<Node>, View), &'static str> {
         match &*self.phase.lock() {
-            Phase::Running(node, view) => Ok((Arc::clone(node), Arc::clone(view))),
+            Phase::Running(node) => Ok(Arc::clone(node)),
             Phase::Starting => {
                 Err("the server is starting: it is loading its data or waiting for its peers")
             }

@@ -24,7 +24,7 @@ pub struct Sampler(Option<(u64, [Buckets; 5])>);
 
 impl Sampler {
     /// Returns the activity since the previous call, or `None` on the first call.
-    pub(crate) fn sample(&mut self, server: &Node) -> Option<Sample> {
+    pub fn sample(&mut self, server: &Node) -> Option<Sample> {
         let (metrics, now_ms) = (&server.metrics, server.clock.monotonic_ms());
         let all: [Times; 5] = [
             metrics.answers.reads(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_protocol::SessionId;
-use quorate_state::internal::Action;
+use quorate_state::Action;
 
 use super::answers::Data;
 use super::json::Json;

@@ -10,7 +10,7 @@ use quorate_protocol::OpCode;
 
 use super::metrics::Number;
 use crate::config::Role as MemberRole;
-use crate::consensus::Role;
+use crate::raft::Role;
 use crate::raft::leadership::Leadership;
 use crate::replica::outbox::{Inner, Outbox};
 use crate::serving::node::Node;

@@ -24,7 +24,7 @@ static ALIAS_KEY: LazyLock<[u8; 32]> = LazyLock::new(|| {
 
 /// The reader of a listing or of the metrics. The default one has no identity.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Visitor {
+pub struct Visitor {
     pub(super) identities: Vec<Id>,
     /// Whether it has logged in as an administrator who may read etcd's keys.
     pub(super) may_read_keys: bool,

@@ -12,7 +12,7 @@ pub(crate) mod current;
 mod manifest;
 pub(crate) mod name;
 mod reader;
-mod save;
+pub mod save;
 pub(crate) mod schedule;
 mod source;
 mod temporary;

@@ -5,8 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Action, Command};
-use quorate_state::{Rules, State, kv};
+use quorate_state::{Action, Command, Rules, State, kv};
 use tokio::time::{Instant, sleep};
 
 use crate::bootstrap::contact::exchange::{Phase, Report};
@@ -491,7 +490,7 @@ impl Founder<'_> {
                 rules: Rules::default(),
                 action,
             };
-            state.apply_command(state.last_zxid(), command);
+            state.apply(state.last_zxid(), command);
         }
     }
 

@@ -9,7 +9,7 @@
 //! | [`start`] | Takes a server from its directories to data that Raft can run with | `server` |
 //! | [`founder`] | Executes the steps of a bootstrap | `server` |
 
-pub(crate) mod contact;
+pub mod contact;
 pub mod files;
 pub(crate) mod founder;
 pub(crate) mod rules;

@@ -59,7 +59,7 @@ impl ClientPort {
             return;
         };
         let server = &self.shared.server;
-        server.trace_mask.set(handover.trace_mask);
+        server.trace_mask.store(handover.trace_mask, Relaxed);
         let connections = handover.answers;
         for connection in handover.undecided {
             self.admit(connection, None, &connections, &stop);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::Settings;
+use crate::config::Config;
 use crate::security::authentication::Authentication;
 use crate::security::authentication::kerberos::Kerberos;
 
@@ -34,7 +34,7 @@ pub(super) struct ConnectionSettings {
 }
 
 impl ConnectionSettings {
-    pub(super) fn new(config: &Settings, authentication: Arc<Authentication>) -> Self {
+    pub(super) fn new(config: &Config, authentication: Arc<Authentication>) -> Self {
         let ms = |ms: u32| Duration::from_millis(ms.into());
         let i32_of = |value: u32| i32::try_from(value).unwrap_or(i32::MAX);
         Self {

@@ -8,8 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-pub use crate::compat::configured::listen;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::security::tls::Credentials;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::PlainClients;
@@ -29,11 +28,7 @@ const LINGER_BYTES: usize = 4 * 1024 * 1024;
 const LINGER_READ_BYTES: usize = 64 * 1024;
 
 /// Opens a client port. As in Java, 0.0.0.0 includes the IPv6 addresses.
-pub(crate) fn bind(
-    network: &dyn Network,
-    config: &Settings,
-    address: SocketAddr,
-) -> io::Result<Listener> {
+pub fn bind(network: &dyn Network, config: &Config, address: SocketAddr) -> io::Result<Listener> {
     let backlog = config.client_listen_backlog;
     let backlog = backlog.map_or(BACKLOG_DEFAULT, Into::into);
     listen_at(network, address, backlog)
@@ -54,7 +49,7 @@ impl ClientSockets {
     /// Opens the configured ports. The error names the address that could not be bound.
     pub(crate) fn new(
         network: &dyn Network,
-        config: &Settings,
+        config: &Config,
         credentials: Option<Arc<Credentials>>,
     ) -> Result<Self, (SocketAddr, io::Error)> {
         let open = |address: SocketAddr| {

@@ -22,9 +22,9 @@ use super::greeting::{self, Greeting, HANDSHAKE_BYTES_MAX};
 use super::settings::ConnectionSettings;
 use super::socket::{ClientSockets, NewConnection, linger};
 use crate::admin::four_letter;
-use crate::config::{FourLetterWords, Settings};
+use crate::config::{Config, FourLetterWords};
+use crate::serving::node::TRACE_MASK_DEFAULT;
 use crate::serving::slots::{ConnectionSlot, ConnectionSlots};
-use crate::serving::trace_mask::TRACE_MASK_DEFAULT;
 use crate::system::tasks::{self, on_this_host};
 
 /// Room for what a client says first.
@@ -70,7 +70,7 @@ enum Decision {
 
 impl StartupPort {
     /// Starts to answer four-letter words on `sockets`.
-    pub(crate) fn new(sockets: ClientSockets, config: &Settings) -> Self {
+    pub(crate) fn new(sockets: ClientSockets, config: &Config) -> Self {
         let stop = CancellationToken::new();
         // Nobody gets a session here, so nobody has to prove anything.
         let settings = ConnectionSettings::new(config, Arc::default());

@@ -14,25 +14,25 @@ pub const DEFAULT_ADMIN_PORT: u16 = 8080;
 
 /// The settings of the admin port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AdminSettings {
+pub struct AdminSettings {
     /// `None` if the port is disabled.
-    pub(crate) address: Option<SocketAddr>,
+    pub address: Option<SocketAddr>,
     /// Set if the port accepts TLS.
-    pub(crate) tls: Option<TlsPortSettings>,
+    pub tls: Option<TlsPortSettings>,
     /// Whether it accepts nothing else.
-    pub(crate) is_tls_only: bool,
+    pub is_tls_only: bool,
     /// Further names for the `Host` header, or `*`. Empty if the key is not set.
-    pub(crate) allowed_hosts: Vec<String>,
+    pub allowed_hosts: Vec<String>,
     /// Whether every request needs the key in the `admin-access` file.
-    pub(crate) is_key_only: bool,
+    pub is_key_only: bool,
     /// Begins with a slash, and does not end in one.
-    pub(crate) command_url: String,
-    pub(crate) idle_timeout_ms: u32,
-    pub(crate) snapshot_enabled: bool,
-    pub(crate) restore_enabled: bool,
+    pub command_url: String,
+    pub idle_timeout_ms: u32,
+    pub snapshot_enabled: bool,
+    pub restore_enabled: bool,
     /// The minimum time between two snapshots.
-    pub(crate) rate_limit_ms: u32,
-    pub(crate) console_enabled: bool,
+    pub rate_limit_ms: u32,
+    pub console_enabled: bool,
 }
 
 impl AdminSettings {

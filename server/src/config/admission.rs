@@ -1,6 +1,6 @@
 //! Warnings about valid settings that may admit or reject other clients than the operator expects.
 
-use super::Settings;
+use super::Config;
 use super::error::{ConfigWarning, Note, Place};
 use super::raw::RawSettings;
 
@@ -9,7 +9,7 @@ const STAGES: &str = "the peer port now also accepts certificates that are valid
      applications' CA; Quorate 0.4.0 and earlier ignore this key and may be unable to connect with this server, so remove the \
      line until all servers are upgraded";
 
-pub(super) fn warnings(config: &Settings, set: &RawSettings) -> Vec<ConfigWarning> {
+pub(super) fn warnings(config: &Config, set: &RawSettings) -> Vec<ConfigWarning> {
     let mut warnings = Vec::new();
     let mut warn = |key, text: &str| {
         let (place, note) = (set.place(key), Note::Advice(text.to_owned()));

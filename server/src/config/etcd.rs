@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Settings;
+use super::Config;
 use super::error::ConfigError;
 use super::exposure::ZOOKEEPER_PORT_ENABLED;
 use super::kind::{Checked, Value};
@@ -21,36 +21,36 @@ const RECONFIG: &str = "etcd.reconfigEnabled";
 
 /// The settings of the etcd API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct EtcdSettings {
+pub struct EtcdSettings {
     /// `None` if the API is disabled.
-    pub(crate) address: Option<SocketAddr>,
+    pub address: Option<SocketAddr>,
     /// Whether a Unix socket enables the API in place of `etcdPort`, so that `address` is not bound.
-    pub(crate) is_without_port: bool,
-    pub(crate) tls: bool,
+    pub is_without_port: bool,
+    pub tls: bool,
     /// Further TCP addresses for clients.
-    pub(crate) listeners: Vec<EtcdListener>,
+    pub listeners: Vec<EtcdListener>,
     /// TCP addresses for probes and scrapes only.
-    pub(crate) metrics_listeners: Vec<EtcdListener>,
+    pub metrics_listeners: Vec<EtcdListener>,
     /// The Unix sockets of both kinds.
-    pub(crate) sockets: Vec<EtcdSocket>,
-    pub(crate) peer_listeners: Vec<ListenAddress>,
-    pub(crate) listens_before_bootstrap: bool,
-    pub(crate) is_new_cluster: bool,
-    /// Overrides [`Settings::etcd_url`].
-    pub(crate) url: Option<String>,
-    pub(crate) name: Option<String>,
-    pub(crate) reconfig_enabled: bool,
-    pub(crate) gateway_enabled: bool,
-    pub(crate) cors_origins: Vec<String>,
-    pub(crate) quota_bytes: u64,
-    pub(crate) quota_like_etcd: bool,
+    pub sockets: Vec<EtcdSocket>,
+    pub peer_listeners: Vec<ListenAddress>,
+    pub listens_before_bootstrap: bool,
+    pub is_new_cluster: bool,
+    /// Overrides [`Config::etcd_url`].
+    pub url: Option<String>,
+    pub name: Option<String>,
+    pub reconfig_enabled: bool,
+    pub gateway_enabled: bool,
+    pub cors_origins: Vec<String>,
+    pub quota_bytes: u64,
+    pub quota_like_etcd: bool,
     /// If this and `retention` are `None`, only clients compact.
-    pub(crate) revisions_kept: Option<u64>,
-    pub(crate) retention: Option<Duration>,
-    pub(crate) progress_interval_ms: u32,
-    pub(crate) txn_ops_max: usize,
-    pub(crate) request_bytes_max: usize,
-    pub(crate) token_ttl: Duration,
+    pub revisions_kept: Option<u64>,
+    pub retention: Option<Duration>,
+    pub progress_interval_ms: u32,
+    pub txn_ops_max: usize,
+    pub request_bytes_max: usize,
+    pub token_ttl: Duration,
 }
 
 impl EtcdSettings {
@@ -135,7 +135,7 @@ pub struct EtcdSocket {
 
 /// What a URL says to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ListenAddress {
+pub enum ListenAddress {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
@@ -236,9 +236,9 @@ pub(super) fn listen_urls(entry: &Entry) -> Checked {
     }
 }
 
-impl Settings {
+impl Config {
     /// Returns the URL that this server advertises to etcd clients if it listens on `port`.
-    pub(crate) fn etcd_url(&self, port: u16) -> String {
+    pub fn etcd_url(&self, port: u16) -> String {
         let etcd = &self.etcd;
         let own = etcd
             .address

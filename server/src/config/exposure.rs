@@ -3,14 +3,14 @@
 //! The two APIs share memory, the disk and the log, so a client of an open port can fill or stall the service behind a
 //! protected one. A difference is a warning and not an error, because enabling TLS passes through such a state.
 
-use super::Settings;
+use super::Config;
 use super::error::{ConfigError, ConfigWarning, Note};
 use super::raw::RawSettings;
 use super::tls::ClientAuth;
 
 pub(super) const ZOOKEEPER_PORT_ENABLED: &str = "quorate.zookeeperPortEnabled";
 
-impl Settings {
+impl Config {
     /// Returns true if every ZooKeeper client must authenticate, by a required scheme or by a certificate.
     pub(crate) fn authenticates_zookeeper_clients(&self) -> bool {
         let by_certificate = self.tls.secure_clients_only && self.requires_certificates();
@@ -29,7 +29,7 @@ impl Settings {
 ///
 /// Both ports are off.
 pub(super) fn check(
-    config: &Settings,
+    config: &Config,
     set: &RawSettings,
 ) -> Result<Option<ConfigWarning>, ConfigError> {
     match (set.is(ZOOKEEPER_PORT_ENABLED), config.etcd.address) {
@@ -47,7 +47,7 @@ pub(super) fn check(
 }
 
 /// Returns the key to warn at, and the warning.
-fn difference(config: &Settings) -> Option<(&'static str, &'static str)> {
+fn difference(config: &Config) -> Option<(&'static str, &'static str)> {
     let authenticates = config.authenticates_zookeeper_clients();
     Some(match (config.tls.secure_clients_only, config.etcd.tls) {
         (true, false) => (

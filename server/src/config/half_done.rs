@@ -1,13 +1,13 @@
 //! Lines that do nothing without another one, and seem to. ZooKeeper takes them in silence, and so the server starts.
 
-use super::Settings;
+use super::Config;
 use super::error::{ConfigWarning, Note};
 use super::kind::Value;
 use super::raw::RawSettings;
 use super::tls::{ClientAuth, TlsPort, TlsPortSettings};
 
 /// Keys, whether what they ask for is granted, and else what is so instead, with the line that is missing.
-type Wish = (&'static [&'static str], fn(&Settings) -> bool, &'static str);
+type Wish = (&'static [&'static str], fn(&Config) -> bool, &'static str);
 
 #[rustfmt::skip]
 const WISHES: &[Wish] = &[
@@ -51,12 +51,12 @@ fn lacks_revocations(port: &TlsPortSettings) -> bool {
     port.client_auth != ClientAuth::None && port.crl_file.is_none()
 }
 
-fn admin_uses(config: &Settings, port: TlsPort) -> bool {
+fn admin_uses(config: &Config, port: TlsPort) -> bool {
     config.admin.tls.as_ref().is_some_and(|it| it.port == port)
 }
 
 /// Of several lines with the same wish the first one is named.
-pub(super) fn warnings(config: &Settings, set: &RawSettings) -> Vec<ConfigWarning> {
+pub(super) fn warnings(config: &Config, set: &RawSettings) -> Vec<ConfigWarning> {
     let missed = WISHES
         .iter()
         .filter(|(_, is_granted, _)| !is_granted(config));

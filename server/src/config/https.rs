@@ -17,7 +17,7 @@ pub(super) const METRICS_PREFIX: &str = "metricsProvider.ssl.";
 
 /// The metrics port that uses TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MetricsHttps {
+pub struct MetricsHttps {
     pub(crate) address: SocketAddr,
     pub(crate) tls: TlsPortSettings,
 }

@@ -27,7 +27,7 @@ mod java_format;
 pub(crate) mod kerberos;
 mod keys;
 mod kind;
-pub(crate) mod lookup;
+pub mod lookup;
 mod member;
 mod monitoring;
 mod my_id;
@@ -46,30 +46,27 @@ mod tls;
 mod value;
 mod words;
 
-pub(crate) use self::admin::AdminSettings;
+pub use self::admin::AdminSettings;
 pub use self::admin::DEFAULT_ADMIN_PORT;
 pub use self::authentication::{AuditConfig, AuthenticationConfig, DigestAlgorithm};
 pub use self::error::{ConfigError, ConfigWarning, Note, Place};
 pub use self::etcd::EtcdListener;
 #[doc(hidden)]
 pub use self::etcd::EtcdSocket;
-pub(crate) use self::etcd::{EtcdSettings, ListenAddress};
+pub use self::etcd::{EtcdSettings, ListenAddress};
 #[doc(hidden)]
 pub use self::flags::Flag;
-pub(crate) use self::https::MetricsHttps;
+pub use self::https::MetricsHttps;
 pub use self::member::{ClientAddress, Member, PeerAddress, Role};
 pub use self::monitoring::MonitoringConfig;
 pub use self::secret::Secret;
-pub(crate) use self::settings::Settings;
+pub use self::settings::{Config, FullConfig};
 pub use self::throttling::{SessionRate, ThrottlingConfig};
 #[cfg(feature = "tls")]
-pub(crate) use self::tls::HttpPort;
+pub use self::tls::HttpPort;
 pub use self::tls::{ClientAuth, Store, TlsPort};
-pub(crate) use self::tls::{TlsPortSettings, TlsSetup};
+pub use self::tls::{TlsPortSettings, TlsSetup};
 pub use self::words::FourLetterWords;
-pub use crate::compat::config::{
-    AdminConfig, Config, EtcdConfig, EtcdOptions, ExtraConfig, FullConfig, TlsConfig, TlsSettings,
-};
 
 /// The data directory of a server without a `zoo.cfg`, relative to the working directory.
 pub const DEFAULT_DATA_DIR: &str = "quorate-data";

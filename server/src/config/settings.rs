@@ -1,6 +1,6 @@
-//! The validated settings of a server, which all internal code uses.
+//! The validated settings of a server.
 //!
-//! `keys.rs` has the meaning and the default of each key, and [`Settings::new`] maps the keys to fields.
+//! `keys.rs` has the meaning and the default of each key, and [`Config::new`] maps the keys to fields.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -13,108 +13,133 @@ use super::placement::Placements;
 use super::raw::RawSettings;
 use super::{
     AdminSettings, AuthenticationConfig, DEFAULT_DATA_DIR, EtcdSettings, FourLetterWords, Member,
-    MetricsHttps, MonitoringConfig, Override, Secret, ThrottlingConfig, TlsSetup, admission, check,
-    exposure, half_done,
+    MetricsHttps, MonitoringConfig, Override, Secret, ThrottlingConfig, TlsPortSettings, TlsSetup,
+    admission, check, exposure, half_done,
 };
+
+/// A server's settings and the file that they came from, for [`Server::start_with`](crate::Server::start_with).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FullConfig {
+    pub config: Config,
+    /// The `zoo.cfg` that was loaded. With `reconfigEnabled=true`, the server records its members in `<file>.members`.
+    pub file: Option<PathBuf>,
+}
+
+impl FullConfig {
+    /// Loads and checks the configuration. `file` is a `zoo.cfg`. Of two `overrides` with one key, the later one
+    /// applies. The warnings are for the log, one line each, in the order of the file.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`]: a file cannot be read, or a value is invalid.
+    pub fn load(
+        file: Option<&Path>,
+        overrides: &[Override],
+    ) -> Result<(Self, Vec<ConfigWarning>), ConfigError> {
+        let (config, warnings) = Config::load(file, overrides)?;
+        let file = file.map(Path::to_owned);
+        Ok((Self { config, file }, warnings))
+    }
+}
 
 /// All settings of one server. A limit that is `None` does not apply. A credential must be a [`Secret`], which `Debug` hides.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Settings {
-    pub(crate) server_id: u8,
+pub struct Config {
+    pub server_id: u8,
     /// The `server.N` lines, in ascending order.
-    pub(crate) members: Vec<Member>,
+    pub members: Vec<Member>,
     /// The `dynamicConfigFile` that the members were read from.
-    pub(crate) members_file: Option<PathBuf>,
-    pub(crate) standalone_enabled: bool,
-    pub(crate) quorum_listen_on_all_ips: bool,
+    pub members_file: Option<PathBuf>,
+    pub standalone_enabled: bool,
+    pub quorum_listen_on_all_ips: bool,
     /// Has no effect. Older scripts set it.
-    pub(crate) rejoin: bool,
-    pub(crate) reconfig_enabled: bool,
+    pub rejoin: bool,
+    pub reconfig_enabled: bool,
     pub(crate) placements: Placements,
 
-    pub(crate) data_dir: PathBuf,
-    pub(crate) log_dir: PathBuf,
-    pub(crate) data_dir_autocreate: bool,
-    pub(crate) db_autocreate: bool,
-    pub(crate) ignore_zookeeper_data: bool,
-    pub(crate) ignore_missing_zookeeper_log: bool,
-    pub(crate) zookeeper_log_dir: Option<PathBuf>,
-    pub(crate) zookeeper_session_passwords: bool,
+    pub data_dir: PathBuf,
+    pub log_dir: PathBuf,
+    pub data_dir_autocreate: bool,
+    pub db_autocreate: bool,
+    pub ignore_zookeeper_data: bool,
+    pub ignore_missing_zookeeper_log: bool,
+    pub zookeeper_log_dir: Option<PathBuf>,
+    pub zookeeper_session_passwords: bool,
 
     /// 0.0.0.0 includes IPv6, as in Java. With [`TlsSetup::secure_clients_only`], this is the TLS port.
-    pub(crate) client_address: SocketAddr,
-    pub(crate) zookeeper_port_enabled: bool,
-    pub(crate) client_listen_backlog: Option<NonZeroU32>,
-    pub(crate) client_handshake_timeout_ms: u32,
-    pub(crate) connections_per_address_max: Option<NonZeroU32>,
-    pub(crate) connections_max: Option<NonZeroU32>,
-    pub(crate) frame_bytes_max: u32,
+    pub client_address: SocketAddr,
+    pub zookeeper_port_enabled: bool,
+    pub client_listen_backlog: Option<NonZeroU32>,
+    pub client_handshake_timeout_ms: u32,
+    pub connections_per_address_max: Option<NonZeroU32>,
+    pub connections_max: Option<NonZeroU32>,
+    pub frame_bytes_max: u32,
 
-    pub(crate) requests_outstanding_max: u32,
-    pub(crate) requests_per_connection_max: u32,
+    pub requests_outstanding_max: u32,
+    pub requests_per_connection_max: u32,
     /// At least one frame, like the next two.
-    pub(crate) request_bytes_outstanding_max: u64,
-    pub(crate) outbox_bytes_max: u64,
-    pub(crate) answer_bytes_max: u64,
-    pub(crate) recursive_delete_max: u32,
+    pub request_bytes_outstanding_max: u64,
+    pub outbox_bytes_max: u64,
+    pub answer_bytes_max: u64,
+    pub recursive_delete_max: u32,
     /// `None` derives the budget from the memory limit of the process.
-    pub(crate) memory_budget_bytes: Option<u64>,
-    pub(crate) bulk_writes_min: u32,
-    pub(crate) history_bytes: u64,
-    pub(crate) extended_writes: bool,
+    pub memory_budget_bytes: Option<u64>,
+    pub bulk_writes_min: u32,
+    pub history_bytes: u64,
+    pub extended_writes: bool,
 
-    pub(crate) tick_ms: u32,
-    pub(crate) init_limit_ticks: u32,
-    pub(crate) sync_limit_ticks: u32,
-    pub(crate) session_timeout_min_ms: u32,
+    pub tick_ms: u32,
+    pub init_limit_ticks: u32,
+    pub sync_limit_ticks: u32,
+    pub session_timeout_min_ms: u32,
     /// Never below the minimum.
-    pub(crate) session_timeout_max_ms: u32,
-    pub(crate) heartbeat_ms: u32,
+    pub session_timeout_max_ms: u32,
+    pub heartbeat_ms: u32,
 
-    pub(crate) log_segment_bytes: u64,
-    pub(crate) snapshot_entries: u64,
-    pub(crate) snapshot_log_bytes: Option<u64>,
-    pub(crate) snapshot_interval_ms: Option<u64>,
+    pub log_segment_bytes: u64,
+    pub snapshot_entries: u64,
+    pub snapshot_log_bytes: Option<u64>,
+    pub snapshot_interval_ms: Option<u64>,
     /// `None` keeps all snapshots.
-    pub(crate) snapshots_kept: Option<NonZeroU32>,
+    pub snapshots_kept: Option<NonZeroU32>,
     /// How far back the snapshots and the log reach, at least.
-    pub(crate) history: Duration,
-    pub(crate) backup_dir: Option<PathBuf>,
-    pub(crate) backup_interval_ms: u64,
-    pub(crate) backups_kept: NonZeroU32,
-    pub(crate) backup_history: bool,
-    pub(crate) archive_dir: Option<PathBuf>,
-    pub(crate) archive_interval: Duration,
-    pub(crate) archive_retention: Duration,
+    pub history: Duration,
+    pub backup_dir: Option<PathBuf>,
+    pub backup_interval_ms: u64,
+    pub backups_kept: NonZeroU32,
+    pub backup_history: bool,
+    pub archive_dir: Option<PathBuf>,
+    pub archive_interval: Duration,
+    pub archive_retention: Duration,
 
-    pub(crate) four_letter_words: FourLetterWords,
-    pub(crate) super_digest: Option<Secret>,
-    pub(crate) skip_acl: bool,
-    pub(crate) linearizable_reads: bool,
+    pub four_letter_words: FourLetterWords,
+    pub super_digest: Option<Secret>,
+    pub skip_acl: bool,
+    pub linearizable_reads: bool,
     /// Has no effect, because ACLs are checked when a request is applied.
-    pub(crate) eager_acl_check: bool,
-    pub(crate) enforce_quota: bool,
-    pub(crate) read_only_mode_enabled: bool,
+    pub eager_acl_check: bool,
+    pub enforce_quota: bool,
+    pub read_only_mode_enabled: bool,
 
-    pub(crate) ttl_nodes_enabled: bool,
-    pub(crate) container_check_interval_ms: u32,
-    pub(crate) container_deletes_per_minute_max: u32,
-    pub(crate) container_never_used_ms: Option<NonZeroU32>,
+    pub ttl_nodes_enabled: bool,
+    pub container_check_interval_ms: u32,
+    pub container_deletes_per_minute_max: u32,
+    pub container_never_used_ms: Option<NonZeroU32>,
 
-    pub(crate) tls: TlsSetup,
-    pub(crate) authentication: AuthenticationConfig,
+    pub tls: TlsSetup,
+    pub authentication: AuthenticationConfig,
     /// Whether a client certificate's URI name is its identity, in place of its subject.
-    pub(crate) identifies_by_uri: bool,
+    pub identifies_by_uri: bool,
     /// Set if the JAAS file has a `Krb5LoginModule` for the server.
     pub(crate) kerberos: Option<KerberosConfig>,
-    pub(crate) admin: AdminSettings,
-    pub(crate) monitoring: MonitoringConfig,
-    pub(crate) metrics_https: Option<MetricsHttps>,
-    pub(crate) throttling: ThrottlingConfig,
-    pub(crate) etcd: EtcdSettings,
+    pub admin: AdminSettings,
+    pub monitoring: MonitoringConfig,
+    pub metrics_https: Option<MetricsHttps>,
+    pub throttling: ThrottlingConfig,
+    pub etcd: EtcdSettings,
 }
 
-impl Settings {
+impl Config {
     /// Reads and validates a `zoo.cfg`, if there is one, and then `overrides` in their order.
     pub(crate) fn load(
         file: Option<&Path>,
@@ -241,19 +266,28 @@ impl Settings {
     }
 
     /// Reads the `server.N` lines of a `dynamicConfigFile`.
-    pub(crate) fn members_in(file: &Path) -> Result<Vec<Member>, ConfigError> {
+    pub fn members_in(file: &Path) -> Result<Vec<Member>, ConfigError> {
         let mut set = RawSettings::default();
         set.read_members(file)?;
         Ok(set.members.into_values().map(|at| at.value).collect())
     }
 
     /// Returns true if this server belongs to an ensemble, or if other servers can join it.
-    pub(crate) fn is_ensemble(&self) -> bool {
+    pub fn is_ensemble(&self) -> bool {
         self.members.len() > 1 || (self.members.len() == 1 && !self.standalone_enabled)
     }
 
+    /// Returns the TLS files without which a server does not start.
+    pub fn required_tls_files(&self) -> Vec<PathBuf> {
+        let admin = self.admin.tls.iter().filter(|_| self.admin.is_tls_only);
+        let metrics = self.metrics_https.iter().map(|it| &it.tls);
+        let ports = self.tls.client.iter().chain(&self.tls.peers);
+        let ports = ports.chain(admin).chain(metrics);
+        ports.flat_map(TlsPortSettings::files).cloned().collect()
+    }
+
     /// Returns this server's own `server.N` line.
-    pub(crate) fn this_member(&self) -> Option<&Member> {
+    pub fn this_member(&self) -> Option<&Member> {
         self.members
             .iter()
             .find(|member| member.id == self.server_id)
@@ -261,7 +295,7 @@ impl Settings {
 }
 
 /// The settings of server 1 if nothing is set. No file is read.
-impl Default for Settings {
+impl Default for Config {
     fn default() -> Self {
         let mut set = RawSettings::default();
         Self::new(&mut set, None, DEFAULT_DATA_DIR.into(), 1, None).expect("the defaults are valid")

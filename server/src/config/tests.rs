@@ -17,7 +17,6 @@ mod placement;
 mod saved;
 mod tls;
 mod values;
-mod views;
 
 use std::fs;
 use std::num::NonZeroU32;
@@ -59,12 +58,12 @@ impl Files {
         fs::write(path, bytes).unwrap();
     }
 
-    fn load(&self) -> Result<(Settings, Vec<ConfigWarning>), ConfigError> {
-        Settings::load(Some(&self.path("zoo.cfg")), &[])
+    fn load(&self) -> Result<(Config, Vec<ConfigWarning>), ConfigError> {
+        Config::load(Some(&self.path("zoo.cfg")), &[])
     }
 
     /// The configuration, which must load without warnings.
-    fn config(&self) -> Settings {
+    fn config(&self) -> Config {
         let (config, warnings) = self.load().unwrap();
         assert_eq!(texts(self, &warnings), Vec::<String>::new());
         config

@@ -16,60 +16,60 @@ use super::value::list;
 
 /// Which ports use TLS, and their settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TlsSetup {
-    pub(crate) secure_client_address: Option<SocketAddr>,
+pub struct TlsSetup {
+    pub secure_client_address: Option<SocketAddr>,
     /// Whether `secureClientPort` is set without `clientPort`, so that no port accepts plaintext clients.
-    pub(crate) secure_clients_only: bool,
+    pub secure_clients_only: bool,
     /// Whether the client port accepts both TLS and plaintext.
-    pub(crate) client_port_unification: bool,
+    pub client_port_unification: bool,
     /// Whether this server connects to its peers with TLS, and requires it of them.
-    pub(crate) quorum: bool,
+    pub quorum: bool,
     /// Whether the peer port accepts both TLS and plaintext.
-    pub(crate) quorum_port_unification: bool,
+    pub quorum_port_unification: bool,
     /// Set if any client port accepts TLS.
-    pub(crate) client: Option<TlsPortSettings>,
+    pub client: Option<TlsPortSettings>,
     /// Set if the peer port accepts TLS.
-    pub(crate) peers: Option<TlsPortSettings>,
+    pub peers: Option<TlsPortSettings>,
 }
 
 /// The settings of one kind of TLS port. Their keys begin with [`TlsPort::prefix`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TlsPortSettings {
-    pub(crate) port: TlsPort,
+pub struct TlsPortSettings {
+    pub port: TlsPort,
     /// Set if the settings are for this HTTP port, which only borrows the keys or the defaults of `port`.
-    pub(crate) http: Option<HttpPort>,
-    pub(crate) key_store: Store,
+    pub http: Option<HttpPort>,
+    pub key_store: Store,
     /// `None` only if clients present no certificate.
-    pub(crate) trust_store: Option<Store>,
+    pub trust_store: Option<Store>,
     /// How the keys of `trust_store` begin, if not like the other keys.
-    pub(crate) trust_prefix: Option<&'static str>,
+    pub trust_prefix: Option<&'static str>,
     /// Replaces `key_store` on connections to peers.
-    pub(crate) outgoing_key_store: Option<Store>,
+    pub outgoing_key_store: Option<Store>,
     /// Replaces `trust_store` on connections to peers.
-    pub(crate) outgoing_trust_store: Option<Store>,
-    pub(crate) crl_file: Option<PathBuf>,
+    pub outgoing_trust_store: Option<Store>,
+    pub crl_file: Option<PathBuf>,
     /// How the key of `crl_file` begins, if not like the other keys.
-    pub(crate) crl_prefix: Option<&'static str>,
+    pub crl_prefix: Option<&'static str>,
     /// Empty allows any name.
-    pub(crate) allowed_common_names: Vec<String>,
+    pub allowed_common_names: Vec<String>,
     /// Empty allows any name.
-    pub(crate) allowed_hosts: Vec<String>,
+    pub allowed_hosts: Vec<String>,
     /// Whether peers accept each other without verifying certificates.
-    pub(crate) is_unauthenticated: bool,
-    pub(crate) tls12: bool,
-    pub(crate) tls13: bool,
+    pub is_unauthenticated: bool,
+    pub tls12: bool,
+    pub tls13: bool,
     /// Java's names. `None` enables all safe suites.
-    pub(crate) cipher_suites: Option<Vec<String>>,
-    pub(crate) client_auth: ClientAuth,
-    pub(crate) hostname_verification: bool,
-    pub(crate) client_hostname_verification: bool,
-    pub(crate) takes_unsafe_certificates: bool,
-    pub(crate) handshake_detection_ms: u32,
-    pub(crate) reload_on_change: bool,
+    pub cipher_suites: Option<Vec<String>>,
+    pub client_auth: ClientAuth,
+    pub hostname_verification: bool,
+    pub client_hostname_verification: bool,
+    pub takes_unsafe_certificates: bool,
+    pub handshake_detection_ms: u32,
+    pub reload_on_change: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HttpPort {
+pub enum HttpPort {
     Admin,
     Metrics,
 }

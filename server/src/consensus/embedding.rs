@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_protocol::{SessionId, Zxid};
-use quorate_state::internal::Action;
+use quorate_state::Action;
 
 use super::Consensus;
 use crate::raft::forwarding::{self, Rejections};

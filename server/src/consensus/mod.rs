@@ -6,7 +6,6 @@
 mod backstop;
 mod embedding;
 mod ensemble_view;
-mod members;
 mod service;
 mod start;
 #[cfg(test)]
@@ -18,20 +17,19 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Action, Command};
+use quorate_state::{Action, Command};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use self::backstop::Backstop;
 pub use self::start::Parts;
+use crate::bootstrap::contact::formation::FormationError;
 use crate::health::{Health, Readiness};
 use crate::leadership::LeadershipManager;
 use crate::membership::Cluster;
-use crate::membership::formation::FormationError;
-pub use crate::membership::{formation, peer_admission, server_lines};
+use crate::membership::client_reconfig::PendingReconfig;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
-use crate::raft::Author;
 use crate::raft::background::Tasks;
 use crate::raft::election_pause::ElectionPause;
 use crate::raft::forwarding::OnRejection;
@@ -41,41 +39,13 @@ use crate::raft::proposals::Proposals;
 use crate::raft::quorum_contact::QuorumContact;
 use crate::raft::read_index::{ReadIndexWaiter, ReadIndexes};
 use crate::raft::replication::{Forwarders, NewestTerm};
-pub use crate::raft::{
-    Role, ServerRun, Stopped, applier, compaction, forwarding, leadership, log_store, network,
-    proposals, read_index, runtime, snapshot_io, types, zxids,
-};
+use crate::raft::{Author, Role, ServerRun, Stopped, forwarding, network, snapshot_io};
 use crate::replica::Replica;
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::clock::Clock;
 use crate::traffic::fairness::Ticket;
-
-/// The comparison of the replicas' states. It has no public items.
-pub mod digest_check {}
-
-/// Transfers of leadership on request.
-pub mod hand_over {
-    pub use crate::leadership::HandOverError;
-}
-
-/// The members of an ensemble, and changes to them.
-pub mod membership {
-    pub use super::members::Members;
-    pub use crate::leadership::Followers;
-    pub use crate::membership::{MemberRules, change, client_reconfig, plan};
-}
-
-/// The reports of [`Consensus::reports`].
-pub mod reports {
-    pub use crate::health::reports::REPORTED_MAX;
-}
-
-/// The result of [`Consensus::diagnosis`].
-pub mod vitals {
-    pub use crate::health::diagnosis::{Culprit, Diagnosis, Finding, MemberHealth};
-}
 
 /// Consensus could not be started, or has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +59,8 @@ pub enum ConsensusError {
 }
 
 /// A running server's part in its ensemble.
-// It owns proposals, read indexes, the role and shutdown. Its other released methods delegate, in `compat/consensus.rs`.
+///
+/// It owns proposals, read indexes, the role and shutdown.
 pub struct Consensus {
     pub(crate) raft: Raft,
     contact: Arc<QuorumContact>,
@@ -118,7 +89,6 @@ pub struct Consensus {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) health: Arc<Health>,
     pub(crate) leadership: Arc<LeadershipManager>,
-    pub(crate) members: Arc<members::Members>,
 }
 
 impl Consensus {
@@ -219,7 +189,7 @@ impl Consensus {
     }
 
     /// Has the leader change the members, and then answers the client.
-    pub fn reconfig(&self, reconfig: membership::client_reconfig::PendingReconfig) {
+    pub fn reconfig(&self, reconfig: PendingReconfig) {
         let cluster = Arc::clone(&self.membership);
         self.tasks
             .spawn(async move { reconfig.run(&cluster).await });

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use quorate_protocol::{SessionId, Zxid};
-use quorate_state::internal::{Command, CommandDecoder};
+use quorate_state::{Command, CommandDecoder};
 use tokio::time::Instant;
 
 use super::Consensus;

@@ -9,9 +9,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use super::backstop::Backstop;
-use super::members::Members;
 use super::{Consensus, ConsensusError};
 use crate::bootstrap::contact::exchange::Exchange;
+use crate::bootstrap::contact::formation::{Misfit, Plan};
 use crate::bootstrap::contact::rollback::role_at_startup;
 use crate::bootstrap::rules::startup::Role;
 use crate::config::placement::Placement;
@@ -21,7 +21,6 @@ use crate::health::{Health, Readiness, digests, explain};
 use crate::leadership::LeadershipManager;
 use crate::leadership::leader_gone::LeaderGone;
 use crate::membership::applied::Applied;
-use crate::membership::formation::{Misfit, Plan};
 use crate::membership::record::MemberRecord;
 use crate::membership::{Cluster, Inputs, MemberRules};
 use crate::metrics::Metrics;
@@ -299,10 +298,6 @@ impl Consensus {
             compaction_failed,
             election_pause,
             tasks,
-            members: Arc::new(Members {
-                membership: Arc::clone(&membership),
-                leadership: manager(),
-            }),
             membership,
             readiness,
             health,

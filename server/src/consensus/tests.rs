@@ -14,9 +14,9 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::Consensus;
+use crate::bootstrap::contact::formation::FormationError;
 use crate::bootstrap::contact::survey::Applicant;
 use crate::config::{Config, Override};
-use crate::membership::formation::FormationError;
 use crate::membership::peer_admission::PeerAdmission;
 use crate::membership::rules::reconcile::Age;
 use crate::membership::server_lines::ServerLines;
@@ -24,6 +24,7 @@ use crate::peers::listener::{BACKLOG, PeerPort};
 use crate::peers::wire::{Append, Ballot, Kind, LogPosition, Rejoin, SentEntry, VoteAsked, Voted};
 use crate::peers::{AddressBook, Links, PeerError, PeerPolicy, PeerResponse, Peers, Service};
 use crate::raft::Role;
+use crate::raft::candidacy::Abstention;
 use crate::raft::read_index::ReadIndexLeader;
 use crate::raft::types::{Proposal, TypeConfig};
 use crate::raft::zxids::{ZxidBase, Zxids};
@@ -153,7 +154,7 @@ async fn propose(leader: &Consensus, count: usize) -> u64 {
         paths: Vec::new(),
         never_used_ms: 0,
     };
-    let command = leader.command(0, 0, nothing).encode(0).unwrap();
+    let command = leader.new_command(0, 0, nothing).encode(0).unwrap();
     let mut index = 0;
     for _ in 0..count {
         // A new leader refuses writes until a majority has answered it.
@@ -650,7 +651,11 @@ async fn draining_servers_elect_a_leader_after_a_failed_transfer() {
     let term = |one: &Consensus| one.raft.metrics().borrow_watched().current_term;
     let led_in = term(leader);
     for server in &servers {
-        server.consensus().members.set_draining(true);
+        server
+            .node
+            .leadership
+            .candidacy
+            .abstain(Abstention::Draining, true);
     }
     let nobody = 99;
     let trigger = leader.raft.trigger();
@@ -719,7 +724,8 @@ async fn any_read_index_or_session_handshake_renews_the_quorum_contact_of_a_foll
     let server = &servers[(leader_of(&servers) + 1) % 3];
     let follower = server.consensus();
     let renewed = async |since| {
-        let is_renewed = |one: &Consensus| one.may_serve() && one.contact.majority_at() >= since;
+        let is_renewed =
+            |one: &Consensus| one.readiness.may_serve() && one.contact.majority_at() >= since;
         until(follower, |one| is_renewed(one).then_some(())).await;
     };
 

@@ -27,7 +27,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Health {
     /// Returns for how long the leader has been unable to commit its entries, once that is too long for a ready server.
-    pub(crate) fn commit_stall(&self) -> Option<Duration> {
+    pub fn commit_stall(&self) -> Option<Duration> {
         let stalled_for = match self.raft.leadership() {
             Leadership::Mine { .. } => self.board.commit_stall(),
             Leadership::Other { leader, .. } => {
@@ -179,7 +179,7 @@ impl Health {
         vitals
     }
 
-    pub(crate) fn diagnosis(&self) -> Diagnosis {
+    pub fn diagnosis(&self) -> Diagnosis {
         let mut diagnosis = self.reports().diagnosis();
         if self.readiness.is_settled() {
             diagnosis.findings.extend(features::findings(self));

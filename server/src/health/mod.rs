@@ -10,7 +10,7 @@ pub(crate) mod board;
 mod checks;
 mod clocks;
 mod connections;
-pub(crate) mod diagnosis;
+pub mod diagnosis;
 pub(crate) mod digests;
 pub(crate) mod exchange;
 pub(crate) mod explain;
@@ -22,7 +22,7 @@ pub(crate) mod members;
 pub(crate) mod messages;
 pub(crate) mod progress;
 mod readiness;
-pub(crate) mod reports;
+pub mod reports;
 pub(crate) mod stalls;
 #[cfg(test)]
 mod tests;
@@ -50,7 +50,7 @@ use crate::storage::log::Log;
 use crate::system::clock::Clock;
 
 /// This server's knowledge of its peers.
-pub(crate) struct Health {
+pub struct Health {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) board: Board,
     /// What this server reports about its memory.

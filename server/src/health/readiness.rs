@@ -31,7 +31,7 @@ pub(super) enum Lag {
 }
 
 /// The one owner of the question whether this server may serve.
-pub(crate) struct Readiness {
+pub struct Readiness {
     pub(crate) progress: Progress,
     /// Everything that was committed before the start has been applied. It never changes back to false.
     settled: watch::Sender<bool>,
@@ -149,7 +149,7 @@ impl Readiness {
     }
 
     /// Resolves if this server is slow, and a request that begins now has waited too long. Cancel safe.
-    pub(crate) async fn until_request_is_overdue(&self) {
+    pub async fn until_request_is_overdue(&self) {
         let (begun, mut lag) = (Instant::now(), self.lag.subscribe());
         loop {
             let current = *lag.borrow_and_update();
@@ -183,7 +183,7 @@ impl Readiness {
     /// Whether this server may serve clients: it has caught up with what it served before its
     /// start, it has contact to a majority, it is not stalled, and its configuration names no second ensemble that
     /// could exist.
-    pub(crate) fn may_serve(&self) -> bool {
+    pub fn may_serve(&self) -> bool {
         self.is_settled()
             && self.has_quorum()
             && !self.is_stalled()
@@ -194,7 +194,7 @@ impl Readiness {
 
     /// Whether this server has been without a majority for too long, and not just because it has
     /// only started.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub fn is_cut_off(&self) -> bool {
         let up_ms = u128::from(self.reads.leader.clock.monotonic_ms());
         up_ms >= self.contact.isolation_limit.as_millis() && !self.has_quorum()
     }
@@ -214,7 +214,7 @@ impl Readiness {
     }
 
     /// Whether this server has applied everything that was committed before its start.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         *self.settled.borrow()
     }
 

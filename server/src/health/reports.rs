@@ -21,7 +21,7 @@ const IDENTITIES_CHARS_MAX: usize = 100;
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// Of each member. `None` if it does not answer, or is of a release that does not tell.
-pub(crate) async fn collect(
+pub async fn collect(
     health: &Health,
     sessions: &[SessionId],
     path: Option<&str>,

@@ -36,7 +36,7 @@ impl LeadershipManager {
     /// # Errors
     ///
     /// [`HandOverError`].
-    pub(crate) async fn hand_over(&self, to: Option<u64>) -> Result<u64, HandOverError> {
+    pub async fn hand_over(&self, to: Option<u64>) -> Result<u64, HandOverError> {
         let own = self.server;
         let before = self.raft.leadership();
         let delays = self.longest_transfer_delays();

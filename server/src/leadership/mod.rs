@@ -39,7 +39,7 @@ pub struct Followers {
 }
 
 /// Transfers this server's leadership.
-pub(crate) struct LeadershipManager {
+pub struct LeadershipManager {
     /// Held during a transfer, because two at a time would undo each other.
     pub(crate) transferring: tokio::sync::Mutex<()>,
     /// When this server became the leader, by the monotonic clock; 0 while it does not lead.

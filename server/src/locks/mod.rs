@@ -8,7 +8,7 @@
 mod file;
 mod history;
 mod identity;
-pub(crate) mod keys;
+pub mod keys;
 mod layout;
 pub(crate) mod names;
 pub(crate) mod observe;

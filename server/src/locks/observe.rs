@@ -6,9 +6,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use quorate_protocol::{Id, Response, SessionId, Stat};
-use quorate_state::internal::{Action, Command};
 use quorate_state::kv::{Keys, Request, Store};
-use quorate_state::{Change, ChangeKind, Query, Reader, State, Write};
+use quorate_state::{Action, Change, ChangeKind, Command, Query, Reader, State, Write};
 
 use super::keys::{self, KUBERNETES_LEASES};
 use super::layout::{Contender, DATA_BYTES_MAX, Record};

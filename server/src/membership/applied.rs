@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_state::internal::Action;
-use quorate_state::{Configuration, State};
+use quorate_state::{Action, Configuration, State};
 
 use super::roster::Roster;
 use super::{Inputs, seats};

@@ -14,11 +14,11 @@ use quorate_protocol::{Id, Perms, Zxid};
 use quorate_state::{State, permits};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::formation::ask_status;
 use super::plan::{Plan, ReconfigError, ReconfigRequest, plan};
 use super::reconciler::{Goal, Progress};
 use super::rules::reconcile::{Age, Desired, Obstacle};
 use super::{Cluster, seats};
+use crate::bootstrap::contact::formation::ask_status;
 use crate::peers::{PeerRequest, PeerResponse};
 use crate::raft::leadership::Leadership;
 use crate::raft::timings::{ANSWER_PATIENCE, ANSWER_SLACK, RETRY, STARTUP_GRACE};

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::formation::{TWO_ENSEMBLES, describe_server, is_ahead};
 use super::reconciler::Goal;
 use super::rules::is_majority;
 use super::rules::reconcile::Desired;
 use super::server_lines::{ServerLines, says_this_machine};
 use super::{Cluster, seats};
 use crate::bootstrap::contact::exchange::{self, Response};
+use crate::bootstrap::contact::formation::{TWO_ENSEMBLES, describe_server, is_ahead};
 use crate::bootstrap::rules::ballot::may_acknowledge;
 use crate::bootstrap::rules::encounter::{Contact, Verdict, judge};
 use crate::peers::wire::{self, ServerStatus};

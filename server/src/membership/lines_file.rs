@@ -9,9 +9,9 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::Cluster;
-use super::formation::ask_status;
 use super::server_lines::ServerLines;
-use crate::config::Settings;
+use crate::bootstrap::contact::formation::ask_status;
+use crate::config::Config;
 use crate::raft::timings::LINES_FILE_INTERVAL;
 use crate::system::tasks;
 
@@ -25,7 +25,7 @@ impl Cluster {
                 () = stop.cancelled() => return,
             }
             let path = file.clone();
-            let Ok(read) = tasks::blocking(move || Settings::members_in(&path)).await else {
+            let Ok(read) = tasks::blocking(move || Config::members_in(&path)).await else {
                 return;
             };
             let taken = async {

@@ -18,7 +18,7 @@ pub(crate) mod roster;
 pub(crate) mod rules;
 pub(crate) mod seats;
 pub mod server_lines;
-pub(crate) mod status;
+pub mod status;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -36,11 +36,11 @@ use self::roster::Roster;
 pub(crate) use self::seats::configuration;
 use self::server_lines::ServerLines;
 use crate::bootstrap::contact::exchange::Exchange;
-pub use crate::bootstrap::contact::formation;
+use crate::bootstrap::contact::formation::Plan;
 use crate::bootstrap::contact::rivals::Rivals;
 use crate::bootstrap::contact::rollback::Rollback;
 use crate::bootstrap::contact::usage::Usage;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::peers::Peers;
 use crate::peers::wire::StatusAsked;
 use crate::raft::background::Tasks;
@@ -67,7 +67,7 @@ pub struct MemberRules {
 }
 
 impl MemberRules {
-    pub(crate) fn new(config: &Settings) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         Self {
             reconfig_enabled: config.reconfig_enabled,
             lines: ServerLines::new(&config.members),
@@ -101,13 +101,13 @@ pub(crate) struct Inputs<'a> {
     pub(crate) member_record: Option<&'a MemberRecord>,
     pub(crate) member_rules: &'a MemberRules,
     pub(crate) exchange: &'a Arc<Exchange>,
-    pub(crate) plan: &'a formation::Plan,
+    pub(crate) plan: &'a Plan,
     pub(crate) peers: &'a Peers,
     pub(crate) clock: &'a Arc<dyn Clock>,
 }
 
 /// A running server's view of the membership, and its part in changing it.
-pub(crate) struct Cluster {
+pub struct Cluster {
     pub(crate) raft: Raft,
     pub(crate) server: u64,
     /// The ensemble's id.
@@ -163,7 +163,7 @@ impl Cluster {
         tasks: &Tasks,
     ) -> Arc<Self> {
         let rules = parts.member_rules.clone();
-        let is_unlisted = *parts.plan == formation::Plan::Join { is_listed: false };
+        let is_unlisted = *parts.plan == Plan::Join { is_listed: false };
         let cluster = Arc::new(Self {
             raft: raft.clone(),
             server: parts.adapter.server,
@@ -278,7 +278,7 @@ impl Cluster {
     }
 
     /// Returns true if this server is new to its ensemble, and waits until the members list it.
-    pub(crate) fn awaits_listing(&self) -> bool {
+    pub fn awaits_listing(&self) -> bool {
         let waits = |since: Instant| since.elapsed() >= LISTED_WITHIN;
         self.unlisted_since.is_some_and(waits) && !self.has_members()
     }

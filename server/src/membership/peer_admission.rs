@@ -15,12 +15,12 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::formation::TWO_ENSEMBLES;
 use super::server_lines::ServerLines;
 use crate::bootstrap::contact::discovery::NO_SERVER;
 use crate::bootstrap::contact::etcd_history::origin_query;
 use crate::bootstrap::contact::evidence::addresses;
 use crate::bootstrap::contact::exchange::Exchange;
+use crate::bootstrap::contact::formation::TWO_ENSEMBLES;
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::peers::wire::{
     Founding, History, Probe, Probed, ServerStatus, Standing, StatusAsked, VERSIONS,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_state::internal::Action;
+use quorate_state::Action;
 use tokio::time::{Instant, sleep};
 
 use super::from_server_lines::Survey;

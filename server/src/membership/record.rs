@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::server_lines::ServerLines;
 use super::{Cluster, seats};
 use crate::bootstrap::contact::exchange::ReportedMembership;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::raft::timings::{MAINTENANCE_INTERVAL, REPORT_INTERVAL};
 use crate::raft::types::{Stage, StoredMembership};
 use crate::storage::data_dir::Continued;
@@ -40,7 +40,7 @@ pub(crate) struct MemberRecord {
 
 impl MemberRecord {
     /// The record of a configuration that was loaded from `file`; `None` unless clients may change the members.
-    pub(crate) fn of(config: &Settings, file: &Path) -> Option<Self> {
+    pub(crate) fn of(config: &Config, file: &Path) -> Option<Self> {
         let mut path = file.as_os_str().to_owned();
         path.push(".members");
         (config.reconfig_enabled && config.this_member().is_some()).then(|| Self {
@@ -56,7 +56,7 @@ impl MemberRecord {
     /// # Errors
     ///
     /// The record exists and cannot be read. Ignoring it could bootstrap a second ensemble.
-    pub(crate) fn extend(&self, config: &mut Settings) -> io::Result<()> {
+    pub(crate) fn extend(&self, config: &mut Config) -> io::Result<()> {
         if !self.path.try_exists()? {
             return Ok(());
         }
@@ -65,7 +65,7 @@ impl MemberRecord {
                 "{why}; copy this file from a peer, or list all members in the server.N lines and delete it"
             ))
         };
-        let mut recorded = Settings::members_in(&self.path).map_err(|error| invalid(&error))?;
+        let mut recorded = Config::members_in(&self.path).map_err(|error| invalid(&error))?;
         if recorded.iter().all(|member| member.id == config.server_id) {
             // Such a record is never written.
             return Err(invalid(&"it names no peer"));
@@ -89,7 +89,7 @@ impl MemberRecord {
         continued: Continued,
     ) -> Option<ReportedMembership> {
         let text = fs::read_to_string(&self.path).ok()?;
-        let recorded = ServerLines::new(&Settings::members_in(&self.path).ok()?);
+        let recorded = ServerLines::new(&Config::members_in(&self.path).ok()?);
         let (index, voters) = match text.lines().find_map(|line| line.strip_prefix(POSITION)) {
             Some(position) => {
                 let position = position.strip_prefix(&format!("{ensemble:016x} index="))?;
@@ -208,7 +208,7 @@ mod tests {
             format!("dataDir={data}\nreconfigEnabled=true\n{OWN}"),
         )
         .unwrap();
-        let (mut config, _) = Settings::load(Some(&file), &[]).unwrap();
+        let (mut config, _) = Config::load(Some(&file), &[]).unwrap();
         let member_record = MemberRecord::of(&config, &file).unwrap();
         store(member_record.path(), record).unwrap();
         member_record.extend(&mut config)?;

@@ -3,8 +3,8 @@
 use futures_util::future::join_all;
 
 use super::Cluster;
-use super::formation::ask_status;
 use super::rules::is_majority;
+use crate::bootstrap::contact::formation::ask_status;
 use crate::peers::wire::Standing;
 
 impl Cluster {

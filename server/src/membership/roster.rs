@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_state::State;
-use quorate_state::internal::{Action, CommandDecoder};
+use quorate_state::{Action, CommandDecoder, State};
 use tokio::sync::Notify;
 
 use super::Inputs;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::{Member, Role, Settings};
+use crate::config::{Config, Member, Role};
 use crate::raft::types::{Membership, PeerNode};
 use crate::security::tls::host_of;
 
@@ -169,7 +169,7 @@ impl ServerLines {
 }
 
 /// Returns the addresses that peers use to reach this server.
-pub(crate) fn known_addresses(config: &Settings) -> Vec<String> {
+pub(crate) fn known_addresses(config: &Config) -> Vec<String> {
     let lines = ServerLines::new(&config.members);
     let own = lines.addresses().remove(&config.server_id.into());
     lines.known_to_others(own.unwrap_or_default())

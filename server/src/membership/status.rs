@@ -17,7 +17,7 @@ pub struct Listed {
 
 impl Cluster {
     /// All of them, as far as this server knows.
-    pub(crate) fn listed(&self) -> Vec<Listed> {
+    pub fn listed(&self) -> Vec<Listed> {
         let now = self.raft.view();
         let voters = now.voters();
         let listed = now.members().nodes().map(|(server, node)| Listed {
@@ -47,7 +47,7 @@ impl Cluster {
     }
 
     /// Whether this server is to vote, and does not yet, as it has to catch up.
-    pub(crate) fn awaits_vote(&self) -> bool {
+    pub fn awaits_vote(&self) -> bool {
         let now = self.raft.view();
         let own = now.members().get_node(&now.server);
         own.is_some_and(|node| !node.observer) && !now.has_vote(now.server)

@@ -14,13 +14,10 @@ use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
-use quorate_state::internal::{Action, Command, CommandDecoder};
-use quorate_state::{Configuration, Origin, State};
+use quorate_state::{Action, Command, CommandDecoder, Configuration, Origin, State};
 
 use super::ADVICE;
 use super::compaction::Progress;
-#[expect(deprecated, reason = "a released name")]
-pub use super::compat::Zxids;
 use super::log_store::streaming::{Refill, is_placeholder};
 use super::offers::Offers;
 use super::proposals::Proposals;

@@ -8,7 +8,6 @@ pub(crate) mod background;
 pub(crate) mod candidacy;
 mod cold_start;
 pub mod compaction;
-mod compat;
 pub(crate) mod confirmations;
 pub(crate) mod disk_pressure;
 pub(crate) mod election_pause;
@@ -42,8 +41,7 @@ pub mod zxids;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_state::internal::{Action, Command};
-use quorate_state::{Connection, Origin, Rules};
+use quorate_state::{Action, Command, Connection, Origin, Rules};
 
 use crate::system::clock::Clock;
 

@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
-use quorate_state::internal::CommandDecoder;
+use quorate_state::CommandDecoder;
 use tokio::task::JoinHandle;
 
 use super::applier::{Applier, Decoded};

@@ -8,8 +8,6 @@ use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 use rand::rngs::SmallRng;
 
-#[expect(deprecated, reason = "a released name")]
-pub use super::compat::EngineRuntime;
 use crate::system::tasks;
 
 /// The runtime that the library is built with.

@@ -12,9 +12,6 @@ use bytes::Bytes;
 use openraft::alias;
 use serde::{Deserialize, Serialize};
 
-// `Standing` is this type's name in commit `c3bb978`. A deprecated type alias would not allow
-// importing the variants.
-pub use self::Stage as Standing;
 use crate::config::{self, Member};
 
 /// The Raft library's type parameters.

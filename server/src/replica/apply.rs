@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Action, Command};
-use quorate_state::{Applied, Connection, Origin, Reply, SessionEvent, State};
+use quorate_state::{Action, Applied, Command, Connection, Origin, Reply, SessionEvent, State};
 
 use super::checkpoints::Checkpoints;
 use super::events::{EVENTS_AT_ONCE, Watches};
@@ -117,7 +116,7 @@ impl Replica {
             self.sessions.touch(&[*session], now_us / 1000);
         }
         match self.is_awaited(command.origin) {
-            true => state.apply_command(zxid, command),
+            true => state.apply(zxid, command),
             false => state.apply_unawaited(zxid, command),
         }
     }

@@ -4,8 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_state::State;
-use quorate_state::internal::{Defragmentation, Defragmented};
+use quorate_state::{Defragmentation, Defragmented, State};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Replica;

@@ -6,7 +6,7 @@ use quorate_protocol::multi::MultiResult;
 use quorate_protocol::{Response, Stat};
 use quorate_state::{OpError, Query, Reader, State};
 
-use crate::config::Settings;
+use crate::config::Config;
 use crate::system::log_limit::LogLimit;
 
 /// The virtual znode that describes the ensemble to commands that restore or copy data.
@@ -88,7 +88,7 @@ impl Default for Extensions {
 }
 
 impl Extensions {
-    pub(crate) fn new(config: &Settings, ensemble: u64) -> Self {
+    pub(crate) fn new(config: &Config, ensemble: u64) -> Self {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         Self {
             history_bytes: bytes(config.history_bytes),

@@ -23,7 +23,7 @@ const POSTPONING_MS_MIN: u64 = 50;
 pub(super) const POSTPONED_MS_MAX: u64 = 30_000;
 
 impl Replica {
-    pub(crate) fn pause(&self) -> &Arc<Pause> {
+    pub fn pause(&self) -> &Arc<Pause> {
         &self.pause
     }
 

@@ -12,7 +12,6 @@
 mod apply;
 pub mod budget;
 pub mod checkpoints;
-mod compat;
 pub(crate) mod defragmentation;
 mod events;
 pub(crate) mod extensions;
@@ -29,6 +28,7 @@ mod responder;
 pub mod session_tracker;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,10 +39,10 @@ use std::time::Duration;
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_protocol::{Acl, Id, Perms, SessionId, Zxid};
-use quorate_state::internal::Command;
-use quorate_state::{Configuration, Origin, State, StateView, WatchTable, permits};
+use quorate_state::{Command, Configuration, Origin, State, StateView, WatchTable, permits};
 use tokio::sync::{Notify, Semaphore, watch};
 
+pub use self::witness::Witness;
 use crate::locks::Locks;
 use crate::metrics::{Metrics, Tally};
 use crate::replica::outbox::{
@@ -54,7 +54,6 @@ use crate::system::clock::Clock;
 use crate::system::pause::Pause;
 
 use checkpoints::{Checkpoints, Digests};
-pub use compat::{Committed, Witness};
 use events::Watches;
 use extensions::Extensions;
 use handshake_facts::HandshakeFacts;

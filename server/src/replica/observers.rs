@@ -8,8 +8,7 @@ use std::vec;
 
 use parking_lot::RwLockWriteGuard;
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Action, Command};
-use quorate_state::{Applied, State};
+use quorate_state::{Action, Applied, Command, State};
 
 use super::{CommittedEntry, Replica};
 use crate::locks::observe::{Actor, Moment, Step};
@@ -154,12 +153,7 @@ impl<'a> Observers<'a> {
                 .on_changes(changes);
         }
         if let Some(witness) = &replica.witness {
-            let command = before.command.map(TryInto::try_into).transpose();
-            debug_assert!(
-                command.is_ok(),
-                "the simulator would miss this command: extend `Witness`"
-            );
-            witness.on_apply(zxid, term, command.ok().flatten(), None, state);
+            witness.on_apply(zxid, term, before.command, None, state);
         }
     }
 

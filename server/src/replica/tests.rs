@@ -15,7 +15,7 @@ use super::budget::SendBudget;
 use super::listing::LISTINGS_MAX;
 use super::outbox::{LocalReply, LocalRequest, OpenSession, Outbox, PendingReply};
 use super::session_tracker::SessionTracker;
-use super::{Committed, CommittedEntry, Outcome, Replica};
+use super::{CommittedEntry, Outcome, Replica};
 use crate::metrics::Metrics;
 use crate::system::clock::SystemClock;
 
@@ -83,13 +83,13 @@ impl Scene {
             action,
         };
         let zxid = Zxid(self.replica.last_zxid().0 + 1);
-        let entry = Committed {
+        let entry = CommittedEntry {
             zxid,
             term: 1,
             command: Some(command),
             configuration: None,
         };
-        self.replica.apply([entry], &mut Outcome::default());
+        self.replica.apply_entries([entry], &mut Outcome::default());
     }
 
     fn write(&mut self, write: Write) {
@@ -98,6 +98,7 @@ impl Scene {
             session,
             identities,
             write,
+            advances_enabled: false,
         });
     }
 
@@ -266,6 +267,7 @@ fn commands_that_visit_a_large_subtree_or_session_take_long() {
         session,
         identities: Arc::from([]),
         write,
+        advances_enabled: false,
     };
     for (path, is_large) in [("/p", true), ("/p/child-000000", false), ("absent", false)] {
         let (path, limit) = (path.to_owned(), -1);

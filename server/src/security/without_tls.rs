@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::config::{Settings, TlsPortSettings};
+use crate::config::{Config, TlsPortSettings};
 use crate::system::network::Stream;
 pub(crate) use crate::system::network::host_of;
 use crate::system::network::tls::{CertificateDer, ServerConfig};
@@ -62,7 +62,7 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    pub(crate) fn load(config: &Settings, _: &[String]) -> Result<Self, TlsError> {
+    pub(crate) fn load(config: &Config, _: &[String]) -> Result<Self, TlsError> {
         let is_asked_for = config.tls.client.is_some() || config.tls.peers.is_some();
         if is_asked_for {
             Err(TlsError)
@@ -97,7 +97,7 @@ pub(crate) struct HttpTls {
 }
 
 impl HttpTls {
-    pub(crate) fn load(config: &Settings) -> Result<Self, TlsError> {
+    pub(crate) fn load(config: &Config) -> Result<Self, TlsError> {
         let metrics = config.metrics_https.as_ref();
         Ok(Self {
             admin: super::admin_credentials(&config.admin)?,

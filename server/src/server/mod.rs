@@ -7,7 +7,6 @@ pub(crate) mod start_up;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,33 +22,34 @@ use tokio_util::task::TaskTracker;
 use self::environment::Environment;
 use self::replicated::Replicated;
 use self::start_up::StartError;
+use crate::bootstrap::contact::formation::{Misfit, Plan};
 use crate::bootstrap::files::first_start::end_permit;
 use crate::bootstrap::start::{self, PeerSide, Ready, Start};
 use crate::clients::listener::ClientPort;
 use crate::clients::socket::ClientSockets;
 use crate::clients::startup_port::StartupPort;
-use crate::config::Settings;
+use crate::config::{Config, FullConfig};
 #[cfg(test)]
 use crate::consensus::Consensus;
-use crate::consensus::{Role, Stopped};
-use crate::membership::formation::{Misfit, Plan};
 use crate::membership::record::MemberRecord;
 use crate::membership::server_lines::known_addresses;
 use crate::peers::Links;
+use crate::raft::{Role, Stopped};
 use crate::replica::outbox::OutOfService;
 use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{HttpTls, ServerTls, TlsError};
+use crate::serving::drain::Drain;
+use crate::serving::inside::Inside;
 use crate::serving::kv::KvShared;
 use crate::serving::memory::MemoryBudget;
-use crate::serving::node::Node;
+use crate::serving::node::{Node, TRACE_MASK_DEFAULT};
+use crate::serving::room::Others;
 use crate::serving::session_throttle::SessionThrottle;
 use crate::serving::slots::ConnectionSlots;
-use crate::serving::trace_mask::{TRACE_MASK_DEFAULT, TraceMask};
 use crate::storage::{DataDir, StorageError};
 use crate::system::random::Randomness;
 use crate::system::tasks;
-use crate::system::view_slot::ViewSlot;
 use crate::traffic::Traffic;
 
 /// How long a leadership transfer may delay shutdown.
@@ -60,8 +60,6 @@ const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A running server. [`Server::start_with`] creates one, and [`Server::shutdown`] stops it.
 pub struct Server {
     pub(crate) node: Arc<Node>,
-    /// What [`Server::services`] returns.
-    pub(crate) node_view: ViewSlot,
     _certificates: Arc<DropGuard>,
     /// Stops the tasks below.
     stop: CancellationToken,
@@ -78,7 +76,7 @@ pub struct Server {
 #[derive(Clone)]
 struct Origin {
     environment: Environment,
-    config: Settings,
+    config: Config,
     links: Links,
     member_record: Option<MemberRecord>,
 }
@@ -94,16 +92,23 @@ struct ClientSide {
 }
 
 impl Server {
-    /// Starts a server. `file` is the `zoo.cfg` that `config` was loaded from. Every public constructor calls this one.
-    pub(crate) async fn launch(
+    /// Starts a server: recovers the data on disk, then serves clients. The [crate documentation](crate) has an example.
+    ///
+    /// Pass [`Environment::system`] and `Links::default()`, unless a test replaces the clock, network or disk, or cuts links
+    /// between servers. The client port is bound first, so a server that cannot get its port never touches the data.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`], whose message is one line that includes the remedy.
+    pub async fn start_with(
         environment: Environment,
-        config: Settings,
-        file: Option<&Path>,
+        config: FullConfig,
         links: Links,
     ) -> Result<Self, StartError> {
+        let FullConfig { config, file } = config;
         Self::starting(Origin {
             environment,
-            member_record: file.and_then(|file| MemberRecord::of(&config, file)),
+            member_record: file.and_then(|file| MemberRecord::of(&config, &file)),
             config,
             links,
         })
@@ -231,16 +236,16 @@ impl Server {
         let session_throttle =
             SessionThrottle::new(config.throttling.sessions, clock.monotonic_ms());
         let node = Arc::new(Node {
-            session_throttle: Arc::new(session_throttle),
+            session_throttle,
             connections: Arc::new(ConnectionSlots::new(config)),
             kv: Arc::new(KvShared::new(Arc::clone(randomness))),
-            inside: Arc::default(),
+            inside: Inside::default(),
             traffic: Traffic::new(config.bulk_writes_min),
             limits_zxid: Arc::default(),
             memory_budget,
             backstop: Arc::default(),
-            drain: Arc::default(),
-            others: Arc::default(),
+            drain: Drain::default(),
+            others: Others::default(),
             authentication: Arc::new(Authentication::of(config, &random(&**randomness))),
             failures: Arc::default(),
             audit: audit.clone(),
@@ -261,7 +266,7 @@ impl Server {
             tls: client_side.tls.clone(),
             http_tls: client_side.http_tls.clone(),
             keytab_failure: Arc::default(),
-            trace_mask: Arc::new(TraceMask::new(TRACE_MASK_DEFAULT)),
+            trace_mask: TRACE_MASK_DEFAULT.into(),
         });
         let stop = CancellationToken::new();
         let joining = is_joining.then(|| dir.joining());
@@ -275,7 +280,6 @@ impl Server {
         Ok(Ok(Self {
             _certificates: Arc::clone(&client_side.certificates),
             node,
-            node_view: ViewSlot::default(),
             stop,
             client_port,
             peer_side,
@@ -284,6 +288,35 @@ impl Server {
             origin: origin.clone(),
             _data_dir: dir,
         }))
+    }
+
+    /// Runs the startup checks that change nothing, and that need neither the ports nor the data.
+    ///
+    /// # Errors
+    ///
+    /// As [`Server::start_with`].
+    pub fn check(config: &Config) -> Result<(), StartError> {
+        start_up::check::check(config)
+    }
+
+    /// Starts a server in the system's environment.
+    #[cfg(test)]
+    pub(crate) async fn start(config: Config) -> Result<Self, StartError> {
+        Self::start_in(Environment::system(), config, Links::default()).await
+    }
+
+    #[cfg(test)]
+    pub(crate) async fn start_in(
+        environment: Environment,
+        config: Config,
+        links: Links,
+    ) -> Result<Self, StartError> {
+        Self::start_with(environment, FullConfig { config, file: None }, links).await
+    }
+
+    /// Returns the parts of this server, which the admin port and the etcd API are served from.
+    pub fn node(&self) -> &Arc<Node> {
+        &self.node
     }
 
     /// Returns the address that clients connect to. A `reconfig` may change it.

@@ -8,14 +8,15 @@ use quorate_state::Rules;
 use super::environment::Environment;
 use super::random;
 use super::start_up::StartError;
+use crate::bootstrap::contact::formation::Misfit;
 use crate::bootstrap::start::{Beginning, PeerSide};
-use crate::config::Settings;
-use crate::consensus::{Consensus, Parts, ServerRun};
+use crate::config::Config;
+use crate::consensus::{Consensus, Parts};
 use crate::health::features::Versions;
 use crate::membership::MemberRules;
-use crate::membership::formation::Misfit;
 use crate::membership::record::MemberRecord;
 use crate::metrics::Metrics;
+use crate::raft::ServerRun;
 use crate::raft::compaction::CompactionRules;
 use crate::raft::log_store::LogStore;
 use crate::replica::Replica;
@@ -45,7 +46,7 @@ impl Replicated {
         beginning: Beginning,
         peer_side: &PeerSide,
         environment: &Environment,
-        config: &Settings,
+        config: &Config,
         memory: MemoryBudget,
         member_record: Option<MemberRecord>,
     ) -> Result<Result<Self, Misfit>, StartError> {

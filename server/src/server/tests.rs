@@ -12,12 +12,14 @@ use tokio::time::{Instant, sleep};
 
 use super::Server;
 use crate::admin::four_letter;
-use crate::admin::metrics::prometheus::{Wanted, render};
+use crate::admin::metrics::prometheus::{Wanted, page};
+use crate::admin::visitor::Visitor;
 use crate::config::Config;
-use crate::consensus::Role;
 use crate::peers::Links;
+use crate::raft::Role;
 use crate::raft::leadership::Leadership;
 use crate::replica::outbox::OutOfService;
+use crate::server::environment::Environment;
 
 /// For anything that must come about in the end, on a machine that has other things to do.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -55,7 +57,8 @@ async fn three_linked(links: &Links) -> (TempDir, Vec<Server>) {
     let folder = tempfile::tempdir().expect("a folder");
     let members = lines().concat();
     let config = |id| config(folder.path(), id, &members);
-    let starts = (1..=3).map(|id| Server::start_linked(config(id), links.clone()));
+    let starts =
+        (1..=3).map(|id| Server::start_in(Environment::system(), config(id), links.clone()));
     let servers = futures_util::future::join_all(starts).await;
     let servers: Vec<Server> = servers
         .into_iter()
@@ -94,7 +97,7 @@ async fn write(server: &Server) {
     };
     server
         .consensus()
-        .propose_own(term, action, None)
+        .propose_as_leader(term, action, None)
         .await
         .expect("the Raft library runs");
 }
@@ -152,9 +155,11 @@ async fn a_leader_that_is_cut_off_is_called_one_by_nobody_and_ends_no_session() 
         timeout_ms: TIMEOUT_MS,
         password: Password::new([1; 16]),
     };
-    let proposed = servers[alone].consensus().propose_own(term, open, None);
+    let proposed = servers[alone]
+        .consensus()
+        .propose_as_leader(term, open, None);
     proposed.await.expect("the Raft library runs");
-    let services = servers[alone].services();
+    let services = servers[alone].node();
     let session = until("a session", || {
         servers[alone].inspect(|state| state.sessions().next().map(|(id, _)| id))
     })
@@ -164,7 +169,9 @@ async fn a_leader_that_is_cut_off_is_called_one_by_nobody_and_ends_no_session() 
 
     let say_to_lead = |metric: &str| {
         let wanted = Wanted::by(Some(&format!("name[]={metric}")));
-        let pages = servers.iter().map(|one| render(one.services(), &wanted));
+        let pages = servers
+            .iter()
+            .map(|one| page(one.node(), &Visitor::default(), &wanted));
         let leads: Vec<bool> = pages.map(|page| !page.is_empty()).collect();
         (!leads[alone] && leads.iter().filter(|leads| **leads).count() == 1).then_some(())
     };
@@ -194,7 +201,7 @@ async fn the_leader_finds_a_broken_link_between_its_followers_until_it_heals() {
     let leads = leader(&servers).await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leads as u64 + 1).collect();
     let is_blamed = || {
-        let findings = servers[leads].consensus().diagnosis().findings;
+        let findings = servers[leads].node.health.diagnosis().findings;
         findings
             .iter()
             .any(|it| it.is_fault && it.servers == others)
@@ -212,7 +219,7 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     write(&servers[leader(&servers).await]).await;
     sleep(Duration::from_secs(4)).await;
     for server in &servers {
-        assert_eq!(server.consensus().members().out_of_service(), None);
+        assert_eq!(server.node.readiness.out_of_service(), None);
     }
     // On a busy machine, the leader may have changed during the sleep.
     let leads = leader(&servers).await;
@@ -223,13 +230,13 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     for _ in 0..writes {
         write(&servers[leads]).await;
     }
-    let members = servers[wrong].consensus().members();
+    let readiness = &servers[wrong].node.readiness;
     until("the wrong one to stop serving", || {
-        (members.out_of_service() == Some(OutOfService::Differs)).then_some(())
+        (readiness.out_of_service() == Some(OutOfService::Differs)).then_some(())
     })
     .await;
     for (index, server) in servers.iter().enumerate() {
-        let service = server.consensus().members().out_of_service();
+        let service = server.node.readiness.out_of_service();
         assert_eq!(service.is_some(), index == wrong, "server {}", index + 1);
     }
     let next = until("another leader", || {
@@ -239,7 +246,7 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     .await;
     assert_ne!(next, wrong);
     until("the leader to know that it could not take over", || {
-        let members = servers[next].consensus().diagnosis().members;
+        let members = servers[next].node.health.diagnosis().members;
         members.get(&(wrong as u64 + 1))?.is_impaired.then_some(())
     })
     .await;
@@ -275,10 +282,10 @@ async fn servers_whose_states_differ_without_a_majority_stop_until_one_is_confir
     let (_folder, mut servers) = three().await;
     let leads = leader(&servers).await;
     let absent = servers.remove((leads + 1) % 3);
-    let config = absent.services().config.clone();
+    let config = absent.node().config.clone();
     absent.shutdown().await.expect("an orderly end");
     let right = leader(&servers).await;
-    let service = |index: usize| servers[index].consensus().members().out_of_service();
+    let service = |index: usize| servers[index].node.readiness.out_of_service();
     servers[1 - right].node.replica.corrupt();
     write(&servers[right]).await;
     until("both to stop serving", || service(0).and(service(1))).await;
@@ -294,4 +301,25 @@ async fn servers_whose_states_differ_without_a_majority_stop_until_one_is_confir
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_state_differs_stops_serving_and_another_leads() {
     one_differs(|leads| leads, false).await;
+}
+
+#[tokio::test]
+async fn a_shutdown_drops_the_node_and_releases_the_data_directory() {
+    let directory = TempDir::new().unwrap();
+    let start = || {
+        Server::start(config(
+            directory.path(),
+            1,
+            &format!(
+                "clientPort={}\nclientPortAddress=127.0.0.1\n",
+                reserve_port()
+            ),
+        ))
+    };
+    let server = start().await.unwrap();
+    server.ready().await;
+    let node = Arc::downgrade(&server.node);
+    server.shutdown().await.unwrap();
+    assert_eq!(node.strong_count(), 0);
+    start().await.unwrap().shutdown().await.unwrap();
 }

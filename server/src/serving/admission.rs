@@ -18,7 +18,7 @@ pub enum Service {
 
 impl Node {
     /// Returns the service that a client gets if it connects now.
-    pub(crate) fn admission(&self) -> Result<Service, Disconnect> {
+    pub fn admission(&self) -> Result<Service, Disconnect> {
         match self.current_service()? {
             // Opening a session is a write, which would be answered late.
             Service::Full if self.readiness.is_slow() => Err(Disconnect::NoQuorum),
@@ -27,7 +27,7 @@ impl Node {
     }
 
     /// Returns the service that connected clients get.
-    pub(crate) fn current_service(&self) -> Result<Service, Disconnect> {
+    pub fn current_service(&self) -> Result<Service, Disconnect> {
         if let Some(why) = self.readiness.out_of_service() {
             return Err(Disconnect::OutOfService(why));
         }

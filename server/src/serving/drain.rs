@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::consensus::Role;
+use crate::raft::Role;
 use crate::raft::candidacy::Abstention;
 use crate::replica::outbox::{Disconnect, Inner, Outbox};
 use crate::serving::node::Node;
@@ -44,7 +44,7 @@ const OTHERS_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Drain {
     is_draining: watch::Sender<bool>,
     /// True if the drain continues even when no other server serves clients.
-    is_forced: Arc<AtomicBool>,
+    is_forced: AtomicBool,
     /// The number of client connections that the replica does not track, namely those on the etcd
     /// port.
     awaited: Arc<AtomicUsize>,
@@ -61,15 +61,6 @@ impl Drop for AwaitedConnection {
 }
 
 impl Drain {
-    /// Returns another handle to the same drain.
-    pub(crate) fn share(&self) -> Self {
-        Self {
-            is_draining: self.is_draining.clone(),
-            is_forced: Arc::clone(&self.is_forced),
-            awaited: Arc::clone(&self.awaited),
-        }
-    }
-
     /// Makes a drain wait for a client connection that has no ZooKeeper session.
     pub fn await_connection(&self) -> AwaitedConnection {
         self.awaited.fetch_add(1, Relaxed);
@@ -118,7 +109,7 @@ impl Left {
 impl Node {
     /// Returns the reason to move clients to other servers, if any. Clients stay if there is no
     /// other server.
-    pub(crate) fn sends_clients_away(&self) -> Option<Disconnect> {
+    pub fn sends_clients_away(&self) -> Option<Disconnect> {
         let has_others = || self.membership.quorum_size() > 1;
         if self.drain.is_draining() {
             return has_others().then_some(Disconnect::Draining);
@@ -132,7 +123,7 @@ impl Node {
 
     /// Returns the remaining work of a drain. A standalone server keeps its clients, since they
     /// have nowhere to go.
-    pub(crate) fn left_to_drain(&self) -> Left {
+    pub fn left_to_drain(&self) -> Left {
         if self.membership.quorum_size() < 2 {
             return Left {
                 leads: false,
@@ -148,7 +139,7 @@ impl Node {
     }
 
     /// Waits until the drain is complete or `timeout` elapses. Returns the remaining work.
-    pub(crate) async fn drained(&self, timeout: Duration) -> Left {
+    pub async fn drained(&self, timeout: Duration) -> Left {
         let deadline = Instant::now() + timeout;
         loop {
             let left = self.left_to_drain();

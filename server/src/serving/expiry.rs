@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_state::internal::Action;
+use quorate_state::Action;
 use tokio_util::sync::CancellationToken;
 
 use super::node::Node;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::raft::forwarding::OnRejection;
 use crate::raft::leadership::Leadership;
 use crate::replica::session_tracker::{Overdue, SessionHeartbeat};
@@ -157,7 +157,7 @@ pub(crate) async fn reap(server: Arc<Node>, stop: CancellationToken) {
 }
 
 /// Znodes to delete in one pass, within `znode.container.maxPerMinute`; at least one.
-fn per_pass(config: &Settings) -> usize {
+fn per_pass(config: &Config) -> usize {
     let per_minute = u64::from(config.container_deletes_per_minute_max);
     let interval_ms = u64::from(config.container_check_interval_ms);
     let per_pass = (per_minute * interval_ms / 60_000).max(1);

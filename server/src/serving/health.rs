@@ -6,7 +6,7 @@ use super::node::Node;
 use super::room::Writes;
 use crate::health::FULL;
 use crate::health::stalls::{SLOW, STALLED};
-pub use crate::health::{Check, Facts, Question, Report};
+use crate::health::{Check, Facts};
 
 /// Elections take a fifth of that. During one nobody should take a server out of service.
 const LEADER_PATIENCE: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ impl Facts {
 impl Node {
     /// Why this server serves no clients; `None` while it does, if only those that agreed to read without a
     /// majority.
-    pub(crate) fn not_serving(&self) -> Option<String> {
+    pub fn not_serving(&self) -> Option<String> {
         let is_in_service = self.readiness.out_of_service().is_none();
         match is_in_service && self.is_read_only() {
             true => None,

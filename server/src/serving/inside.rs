@@ -6,8 +6,6 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::panic::UnwindSafe;
-use std::sync::Arc;
 
 use quorate_protocol::Id;
 use tokio::sync::{Mutex, mpsc};
@@ -28,29 +26,18 @@ type Arrival = (Stream, SocketAddr, Vec<Id>);
 #[derive(Debug)]
 pub struct Inside {
     sender: mpsc::Sender<Arrival>,
-    receiver: Arc<Mutex<mpsc::Receiver<Arrival>>>,
+    receiver: Mutex<mpsc::Receiver<Arrival>>,
 }
-
-// Released code may rely on this trait. A panic cannot leave the queue inconsistent.
-impl UnwindSafe for Inside {}
 
 impl Default for Inside {
     fn default() -> Self {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        let receiver = Arc::new(Mutex::new(receiver));
+        let receiver = Mutex::new(receiver);
         Self { sender, receiver }
     }
 }
 
 impl Inside {
-    /// Returns another handle to the same queue.
-    pub(crate) fn share(&self) -> Self {
-        Self {
-            sender: self.sender.clone(),
-            receiver: Arc::clone(&self.receiver),
-        }
-    }
-
     /// A connection that counts as one from `peer`, with these identities.
     ///
     /// # Errors

@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_state::internal::{Action, version};
 use quorate_state::kv::{self, Answer, Caller, Request, Secret, Store};
+use quorate_state::{Action, version};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
@@ -17,7 +17,6 @@ use super::node::Node;
 use super::room::Writes;
 use super::shared_wait::SharedWait;
 use super::submit::Submission;
-pub use crate::compat::services::KvRequests;
 use crate::health::features;
 use crate::raft::leadership::Leadership;
 use crate::system::random::Randomness;
@@ -54,7 +53,7 @@ pub enum KvError {
 
 /// What the etcd requests of one server share.
 #[derive(Debug)]
-pub(crate) struct KvShared {
+pub struct KvShared {
     units: Semaphore,
     /// Commands so far.
     sequence: AtomicU64,
@@ -78,7 +77,7 @@ impl KvShared {
 
 impl Node {
     /// How much of `etcd.quotaBytes` the store uses.
-    pub(crate) fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
+    pub fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
         match self.config.etcd.quota_like_etcd {
             true => store.bytes_in_etcd(),
             false => store.bytes(),
@@ -86,7 +85,7 @@ impl Node {
     }
 
     /// Looks at this server's store, which stands still for as long.
-    pub(crate) fn inspect_kv<T>(&self, look: impl FnOnce(&Store) -> T) -> Result<T, KvError> {
+    pub fn inspect_kv<T>(&self, look: impl FnOnce(&Store) -> T) -> Result<T, KvError> {
         if let Some(why) = self.readiness.out_of_service() {
             return Err(KvError::OutOfService(why.to_string()));
         }
@@ -95,11 +94,7 @@ impl Node {
     }
 
     /// Has a command applied, and returns what has come of it here. If this is dropped, it may be applied all the same.
-    pub(crate) async fn write_kv(
-        &self,
-        caller: Caller,
-        request: Request,
-    ) -> Result<Answer, KvError> {
+    pub async fn write_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
         let waits = Arc::new(());
         self.write_kv_while(Arc::downgrade(&waits), caller, request)
             .await
@@ -148,7 +143,7 @@ impl Node {
     }
 
     /// Waits until this server has applied all that was acknowledged before, anywhere. Cancel safe.
-    pub(crate) async fn catch_up_kv(&self) -> Result<(), KvError> {
+    pub async fn catch_up_kv(&self) -> Result<(), KvError> {
         let caught_up = async {
             self.inspect_kv(|_| ())?;
             self.catch_up().await;
@@ -228,7 +223,7 @@ impl Node {
     }
 
     /// Opens the store as soon as all members know it, and has it say that this server's API is at `port`. Cancel safe.
-    pub(crate) async fn open_kv(&self, port: u16) {
+    pub async fn open_kv(&self, port: u16) {
         let (server, url) = (u64::from(self.config.server_id), self.config.etcd_url(port));
         self.readiness.ready().await;
         loop {

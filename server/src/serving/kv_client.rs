@@ -64,7 +64,7 @@ fn keys_of(request: &Request) -> Vec<Target<'_>> {
 }
 
 impl KvClient {
-    pub(crate) fn connect(server: Arc<Node>, address: IpAddr) -> Self {
+    pub fn connect(server: Arc<Node>, address: IpAddr) -> Self {
         let client = server.traffic.connect(address, Protocol::Etcd);
         Self {
             server,
@@ -274,7 +274,7 @@ impl KvClient {
         })
     }
 
-    /// Like [`Services::write_kv_while`](super::services::Services::write_kv_while), but shares the write path fairly with
+    /// Like [`Node::write_kv_while`], but shares the write path fairly with
     /// other connections.
     ///
     /// # Errors

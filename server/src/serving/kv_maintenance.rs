@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_state::internal::Action;
+use quorate_state::Action;
 use quorate_state::kv::{Command, Request, Store};
 use tokio::time::sleep;
 

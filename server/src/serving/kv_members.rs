@@ -152,7 +152,7 @@ fn edit(
 
 impl Node {
     /// Lists the members as far as this server knows them.
-    pub(crate) fn kv_members(&self) -> Result<Vec<KvMember>, KvError> {
+    pub fn kv_members(&self) -> Result<Vec<KvMember>, KvError> {
         let options = &self.config.etcd;
         if options.name.is_some() || options.reconfig_enabled {
             let (members, _) = self.membership.configured_members();
@@ -209,7 +209,7 @@ impl Node {
     }
 
     /// Changes the members for an etcd client at `address`. Returns the server that was changed, and the new members.
-    pub(crate) async fn change_kv_members(
+    pub async fn change_kv_members(
         &self,
         caller: &Caller,
         address: IpAddr,
@@ -305,7 +305,7 @@ impl Node {
     }
 
     /// Lists this server's name, and promotes it if it was added as a voter. Returns when nothing is left to do. Cancel safe.
-    pub(crate) async fn settle_kv_member(&self) {
+    pub async fn settle_kv_member(&self) {
         loop {
             match self.take_next_member_step().await {
                 Ok(true) => return,
@@ -319,7 +319,7 @@ impl Node {
     }
 
     /// Resolves when this server accepts writes, is listed with its name, and has the vote that it was added with. Cancel safe.
-    pub(crate) async fn until_kv_member_is_ready(&self) {
+    pub async fn until_kv_member_is_ready(&self) {
         let (id, name) = (self.config.server_id, &self.config.etcd.name);
         let is_listed = |store: &Store| {
             store.check_served().is_ok() && store.note(Note::Name(id)) == name.as_deref()

@@ -18,7 +18,7 @@ use crate::system::tasks;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of [`Services::lock_history`](super::services::Services::lock_history).
+/// The result of [`Node::lock_history`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -33,12 +33,12 @@ pub struct LockHistory {
 
 impl Node {
     /// Returns the index of all locks and elections.
-    pub(crate) fn locks(&self) -> &Arc<Locks> {
+    pub fn locks(&self) -> &Arc<Locks> {
         self.replica.locks()
     }
 
     /// Returns the sessions that watch a lock without a queue. Its standbys are among them.
-    pub(crate) async fn standbys(&self, lock: &Lock) -> BTreeSet<SessionId> {
+    pub async fn standbys(&self, lock: &Lock) -> BTreeSet<SessionId> {
         if !lock.is_single() || lock.is_etcd() {
             return BTreeSet::new();
         }
@@ -51,7 +51,7 @@ impl Node {
     }
 
     /// Returns the holders that `query` selects, also without a quorum. ACLs are not checked; see [`Tenure::is_readable`].
-    pub(crate) async fn query_lock_history(&self, query: &HistoryQuery) -> LockHistory {
+    pub async fn query_lock_history(&self, query: &HistoryQuery) -> LockHistory {
         let peers = self
             .health
             .broadcast::<LockHistory>(Message::LockHistory(query.clone()), TIMEOUT);

@@ -18,7 +18,7 @@ use quorate_state::State;
 pub(crate) use self::backstop::{Allowance, Backstop};
 pub use self::backstop::{LowMemory, MemoryClaim};
 use super::node::Node;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::system::log_limit::LogLimit;
 use crate::system::memory::{LIMIT_INTERVAL, data_space_bytes, usable_memory_bytes};
 
@@ -42,7 +42,7 @@ const DATA_LIMIT_MIB_MIN: u64 = 512;
 
 /// All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MemoryBudget {
+pub struct MemoryBudget {
     /// The memory that the process may use.
     pub(crate) limit: u64,
     /// Writes of both ports on their way through the log.
@@ -73,11 +73,11 @@ pub(crate) struct MemoryShortage {
 
 impl MemoryBudget {
     /// Reads the memory limit from the operating system.
-    pub(crate) fn of(config: &Settings) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         Self::within(usable_memory_bytes(), config)
     }
 
-    fn within(limit: u64, config: &Settings) -> Self {
+    fn within(limit: u64, config: &Config) -> Self {
         let total = config.memory_budget_bytes.unwrap_or(limit / 2);
         let proposals = config.request_bytes_outstanding_max.min(total / 4).max(1);
         let responses = RESPONSES_BYTES.max(config.outbox_bytes_max.saturating_mul(2));
@@ -124,6 +124,11 @@ pub(crate) fn in_memory(bytes: u64) -> usize {
 }
 
 impl Node {
+    /// Returns the etcd API's share of `quorate.memoryBudgetBytes`.
+    pub fn kv_memory_budget_bytes(&self) -> usize {
+        in_memory(self.memory_budget.etcd)
+    }
+
     pub(crate) fn memory_shortage(&self) -> Option<MemoryShortage> {
         self.memory_budget.shortage(self.stored_bytes())
     }
@@ -179,7 +184,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn budget(limit: u64, setting: Option<u64>) -> MemoryBudget {
-        let mut config = Settings::load(None, &[]).unwrap().0;
+        let mut config = Config::load(None, &[]).unwrap().0;
         config.etcd.address = Some("127.0.0.1:2379".parse().unwrap());
         config.memory_budget_bytes = setting;
         MemoryBudget::within(limit, &config)

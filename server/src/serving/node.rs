@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
@@ -14,8 +15,7 @@ use super::memory::{Backstop, MemoryBudget};
 use super::room::Others;
 use super::session_throttle::SessionThrottle;
 use super::slots::ConnectionSlots;
-use super::trace_mask::TraceMask;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::consensus::Consensus;
 use crate::health::{Health, Readiness};
 use crate::leadership::LeadershipManager;
@@ -32,49 +32,52 @@ use crate::storage::log::Log;
 use crate::system::clock::Clock;
 use crate::traffic::Traffic;
 
-/// A running server. Every part that changes is a shared handle, so a clone refers to the same server.
-#[derive(Clone)]
-pub(crate) struct Node {
-    pub(crate) config: Settings,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) metrics: Arc<Metrics>,
+/// ZooKeeper's default trace mask, 306 in decimal.
+pub(crate) const TRACE_MASK_DEFAULT: i64 = 0o462;
 
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) consensus: Arc<Consensus>,
-    pub(crate) membership: Arc<Cluster>,
-    pub(crate) readiness: Arc<Readiness>,
-    pub(crate) health: Arc<Health>,
-    pub(crate) leadership: Arc<LeadershipManager>,
-    pub(crate) log: Arc<Log>,
-    pub(crate) sessions: Arc<SessionTracker>,
-    pub(crate) kv: Arc<KvShared>,
+/// The parts of a running server, from [`Server::node`](crate::Server::node).
+pub struct Node {
+    pub config: Config,
+    pub clock: Arc<dyn Clock>,
+    pub metrics: Arc<Metrics>,
 
-    pub(crate) authentication: Arc<Authentication>,
+    pub replica: Arc<Replica>,
+    pub consensus: Arc<Consensus>,
+    pub membership: Arc<Cluster>,
+    pub readiness: Arc<Readiness>,
+    pub health: Arc<Health>,
+    pub leadership: Arc<LeadershipManager>,
+    pub log: Arc<Log>,
+    pub sessions: Arc<SessionTracker>,
+    pub kv: Arc<KvShared>,
+
+    pub authentication: Arc<Authentication>,
     /// Failed logins, which delay further attempts.
-    pub(crate) failures: Arc<Failures>,
-    pub(crate) audit: AuditLog,
-    pub(crate) tls: ServerTls,
-    pub(crate) http_tls: HttpTls,
+    pub failures: Arc<Failures>,
+    pub audit: AuditLog,
+    pub tls: ServerTls,
+    pub http_tls: HttpTls,
     /// Why the keytab cannot be read, if it cannot.
-    pub(crate) keytab_failure: Arc<Mutex<Option<String>>>,
+    pub keytab_failure: Arc<Mutex<Option<String>>>,
 
     /// A `reconfig` may change it.
-    pub(crate) client_address: Arc<Mutex<SocketAddr>>,
-    pub(crate) secure_client_address: Option<SocketAddr>,
+    pub client_address: Arc<Mutex<SocketAddr>>,
+    pub secure_client_address: Option<SocketAddr>,
     /// Counts the connections of all client ports.
-    pub(crate) connections: Arc<ConnectionSlots>,
-    pub(crate) inside: Arc<Inside>,
-    pub(crate) session_throttle: Arc<SessionThrottle>,
-    pub(crate) drain: Arc<Drain>,
-    pub(crate) others: Arc<Others>,
-    pub(crate) trace_mask: Arc<TraceMask>,
+    pub connections: Arc<ConnectionSlots>,
+    pub inside: Inside,
+    pub session_throttle: SessionThrottle,
+    pub drain: Drain,
+    pub others: Others,
+    /// The value that the `gtmk` and `stmk` commands show and set. It traces nothing.
+    pub trace_mask: AtomicI64,
 
-    pub(crate) traffic: Arc<Traffic>,
+    pub traffic: Arc<Traffic>,
     /// The last change of the limits that are in force.
-    pub(crate) limits_zxid: Arc<Mutex<Option<Zxid>>>,
-    pub(crate) proposal_budget: Arc<ProposalBudget>,
-    pub(crate) memory_budget: MemoryBudget,
-    pub(crate) backstop: Arc<Backstop>,
+    pub limits_zxid: Arc<Mutex<Option<Zxid>>>,
+    pub proposal_budget: Arc<ProposalBudget>,
+    pub memory_budget: MemoryBudget,
+    pub backstop: Arc<Backstop>,
 }
 
 impl fmt::Debug for Node {
@@ -96,12 +99,12 @@ impl Node {
     }
 
     /// Returns true if this server is part of an ensemble, by its configuration or since a `reconfig`.
-    pub(crate) fn is_ensemble(&self) -> bool {
+    pub fn is_ensemble(&self) -> bool {
         self.config.is_ensemble() || self.membership.quorum_size() > 1
     }
 
     /// Returns true if this server has no quorum, and serves reads to clients that accept that.
-    pub(crate) fn is_read_only(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         self.config.read_only_mode_enabled
             && self.readiness.is_cut_off()
             && !self.replica.is_out_of_memory()

@@ -26,7 +26,7 @@ struct Writers {
 
 impl Node {
     /// Reports the busiest clients and namespaces of the whole ensemble, with their rates in the last second.
-    pub(crate) async fn usage(self: &Arc<Self>) -> Usage {
+    pub async fn usage(self: &Arc<Self>) -> Usage {
         let peers = self
             .health
             .broadcast::<Usage>(Message::Usage(NoFields {}), USAGE_TIMEOUT);

@@ -32,11 +32,6 @@ pub enum Writes {
 pub struct Others(watch::Sender<Option<bool>>);
 
 impl Others {
-    /// Returns another handle to the same value.
-    pub(crate) fn share(&self) -> Self {
-        Self(self.0.clone())
-    }
-
     /// Notifies of changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<bool>> {
         self.0.subscribe()
@@ -45,7 +40,7 @@ impl Others {
 
 impl Node {
     /// What becomes of a client's write, as far as the disk decides that.
-    pub(crate) fn writes(&self) -> Writes {
+    pub fn writes(&self) -> Writes {
         let others = *self.others.0.borrow();
         match others {
             _ if self.log.has_space() => Writes::Taken,

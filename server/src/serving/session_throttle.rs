@@ -4,9 +4,6 @@
 //! when it is empty would never get in; so, if asked for, a share of all is turned away by chance, which grows while
 //! the bucket is empty and shrinks while it is full.
 
-use std::panic::UnwindSafe;
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 
 use crate::config::SessionRate;
@@ -14,10 +11,7 @@ use crate::config::SessionRate;
 const MILLION: u32 = 1_000_000;
 
 #[derive(Debug)]
-pub struct SessionThrottle(Option<Arc<Mutex<Bucket>>>);
-
-// Released code may rely on this trait. A panic can leave only the number of tokens inexact.
-impl UnwindSafe for SessionThrottle {}
+pub struct SessionThrottle(Option<Mutex<Bucket>>);
 
 #[derive(Debug)]
 struct Bucket {
@@ -32,19 +26,14 @@ struct Bucket {
 impl SessionThrottle {
     pub fn new(rate: Option<SessionRate>, now_ms: u64) -> Self {
         Self(rate.map(|rate| {
-            Arc::new(Mutex::new(Bucket {
+            Mutex::new(Bucket {
                 tokens: rate.tokens,
                 rate,
                 filled_ms: now_ms,
                 frozen_ms: now_ms,
                 drop: 0,
-            }))
+            })
         }))
-    }
-
-    /// Returns another handle to the same bucket.
-    pub(crate) fn share(&self) -> Self {
-        Self(self.0.clone())
     }
 
     /// Whether a client may have a session now, a new one or its own. `chance` is any number.

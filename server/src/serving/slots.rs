@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 use super::memory::CONNECTIONS_ALWAYS_ADMITTED;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::system::log_limit::LogLimit;
 
 /// Of the file descriptors a process may have, these are left to the log, snapshots and the rest: a
@@ -40,7 +40,7 @@ fn connections_possible(peers: u64) -> u64 {
 }
 
 impl ConnectionSlots {
-    pub(crate) fn new(config: &Settings) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         let max = config
             .connections_max
             .map_or(u64::MAX, |max| max.get().into());

@@ -13,9 +13,7 @@ use thiserror::Error;
 pub enum StorageError {
     /// The path is not a directory.
     #[error("{path} is not a directory; specify a directory, or move the file away")]
-    NotAFolder {
-        path: PathBuf,
-    },
+    NotAFolder { path: PathBuf },
     /// The directory is not writable.
     #[error("cannot write to {path} ({source}); {}", advice(source))]
     NotWritable {

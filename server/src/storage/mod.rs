@@ -14,7 +14,7 @@ mod joining;
 pub mod log;
 pub mod memory;
 pub(crate) mod retention;
-pub(crate) mod set_aside;
+pub mod set_aside;
 pub(crate) mod small_file;
 pub mod snapshots;
 pub(crate) mod unusable;

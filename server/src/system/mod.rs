@@ -4,20 +4,19 @@
 //! server others.
 
 pub mod build;
-pub(crate) mod cgroup;
+pub mod cgroup;
 pub mod clock;
 pub mod log_limit;
-pub(crate) mod memory;
+pub mod memory;
 pub mod network;
-pub(crate) mod ownership;
-pub(crate) mod pause;
+pub mod ownership;
+pub mod pause;
 pub(crate) mod platform;
 pub mod random;
-pub(crate) mod rotating_file;
+pub mod rotating_file;
 pub(crate) mod summary;
 pub mod tasks;
-pub(crate) mod text;
+pub mod text;
 pub mod threads;
 pub(crate) mod ticks;
 pub(crate) mod times;
-pub(crate) mod view_slot;

@@ -25,7 +25,7 @@ const RECHECK: Duration = Duration::from_millis(1);
 
 /// The long work of one server.
 #[derive(Debug, Default)]
-pub(crate) struct Pause {
+pub struct Pause {
     running: AtomicUsize,
     ended: Notify,
     /// The total length of the pauses for which sessions and leases were postponed.
@@ -77,7 +77,7 @@ impl Pause {
     }
 
     /// Polls `task` only while there is no pause. Its timers keep running.
-    pub(crate) fn outside<F: Future>(
+    pub fn outside<F: Future>(
         self: &Arc<Self>,
         task: F,
     ) -> impl Future<Output = F::Output> + use<F> {

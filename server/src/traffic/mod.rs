@@ -32,7 +32,7 @@ pub use self::usage::{ClientUsage, NamespaceUsage, Usage};
 const CLOSED_MAX: usize = 4_096;
 
 #[derive(Debug)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     pub(crate) fairness: Arc<Fairness>,
     pub(crate) limits: Limits,
     pub(crate) namespaces: Arc<Namespaces>,

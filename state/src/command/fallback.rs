@@ -100,7 +100,7 @@ mod tests {
             timeout_ms: 1_000,
             password: Password::default(),
         };
-        state.apply_command(Zxid(1), command(0, open));
+        state.apply(Zxid(1), command(0, open));
         let session = state.sessions().next().unwrap().0;
         let write = |sequence, write| {
             let mut action = Action::Write {
@@ -123,7 +123,7 @@ mod tests {
         assert_eq!(format, version::EXTENDED);
         let (rejected, format) = fallback(&extended);
         assert_eq!(format, version::BASE);
-        let reply = state.apply_command(Zxid(2), rejected).reply;
+        let reply = state.apply(Zxid(2), rejected).reply;
         assert!(
             matches!(reply, Reply::Write(Err(OpError::Unimplemented))),
             "{reply:?}"
@@ -131,7 +131,7 @@ mod tests {
 
         let (plain, format) = fallback(&write(2, Write::SetData(advance)));
         assert_eq!(format, version::BASE);
-        let reply = state.apply_command(Zxid(3), plain).reply;
+        let reply = state.apply(Zxid(3), plain).reply;
         assert!(
             matches!(reply, Reply::Write(Err(OpError::NoNode))),
             "{reply:?}"
@@ -147,10 +147,7 @@ mod tests {
         let (replaced, format) = fallback(&open);
         assert_eq!((replaced.origin, format), (open.origin, version::BASE));
         let mut state = State::new();
-        assert!(!matches!(
-            state.apply_command(Zxid(1), replaced).reply,
-            Reply::Void
-        ));
+        assert!(!matches!(state.apply(Zxid(1), replaced).reply, Reply::Void));
         assert!(state.kv().is_none());
     }
 }

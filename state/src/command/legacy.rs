@@ -77,24 +77,6 @@ impl Action {
             action => action,
         }
     }
-
-    /// The inverse of [`Action::recognize_legacy_form`].
-    pub(crate) fn into_legacy_form(self) -> Self {
-        match stored_form(&self) {
-            Some(Stored::Write {
-                session,
-                identities,
-                write,
-            }) => Self::Write {
-                session,
-                identities: identities.into(),
-                write: write.clone(),
-                advances_enabled: true,
-            },
-            Some(Stored::Kv(command)) => Self::Kv(command),
-            None => self,
-        }
-    }
 }
 
 impl ImportCompaction {

@@ -185,7 +185,6 @@ impl Store {
     }
 
     /// Returns true if `key` has changed at least `count` times since the compacted revision.
-    #[doc(hidden)]
     pub fn has_versions(&self, key: &Bytes, count: usize) -> bool {
         let key = Keys::one(key.clone());
         self.versions.links(&key, self.compacted(), count) == count

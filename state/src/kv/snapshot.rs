@@ -179,7 +179,6 @@ impl View {
 
     /// Returns what [`Self::hash_up_to`] the compacted revision was before the last compaction, and the compacted revision
     /// of that time. `None` if the store was loaded after that compaction.
-    #[doc(hidden)]
     pub fn hash_before_compaction(&self) -> Option<(u64, i64)> {
         let BeforeCompaction { compacted, freed } = self.before_compaction?;
         let kept = self.hash_between(compacted, self.header.counters.compacted);

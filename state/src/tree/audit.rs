@@ -288,6 +288,7 @@ mod tests {
                 session,
                 identities: std::sync::Arc::new([]),
                 write,
+                advances_enabled: false,
             };
             apply(&mut state, action);
         }

@@ -280,6 +280,7 @@ impl Runner {
                 session: client.session,
                 identities: Arc::clone(&client.identities),
                 write,
+                advances_enabled: false,
             };
             return print::applied(&self.apply(connection, sequence, action));
         }

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{Acl, AclEntry, Id, Password, Perms, SessionId, Zxid};
-use quorate_state::internal::{Action, Command};
 use quorate_state::kv::{self, Op, Request};
 use quorate_state::{
-    Applied, Connection, Numbers, OpError, Origin, Reply, Rules, State, StateBuilder, StoredCreate,
-    Write, ZnodeKind,
+    Action, Applied, Command, Connection, Numbers, OpError, Origin, Reply, Rules, State,
+    StateBuilder, StoredCreate, Write, ZnodeKind,
 };
 
 fn command(sequence: u64, action: Action) -> Command {
@@ -46,7 +45,7 @@ impl Scene {
             timeout_ms: 1000,
             password: Password::default(),
         };
-        let Reply::Session(Some(grant)) = state.apply_command(zxid, command(0, open)).reply else {
+        let Reply::Session(Some(grant)) = state.apply(zxid, command(0, open)).reply else {
             panic!("a session opens");
         };
         Self {
@@ -73,7 +72,7 @@ impl Scene {
 
     fn apply(&mut self, command: Command) -> Applied {
         let zxid = Zxid(self.state.last_zxid().0 + 1);
-        let applied = self.state.apply_command(zxid, command);
+        let applied = self.state.apply(zxid, command);
         assert!(self.state.audit(1).is_empty());
         applied
     }

@@ -8,9 +8,10 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{AclEntry, Password, Zxid};
-use quorate_state::internal::{Defragmentation, Defragmented};
 use quorate_state::kv::{self, Keys, Op, Put, Request, Secret};
-use quorate_state::{Action, Command, Connection, Origin, Reply, Rules, State, Write};
+use quorate_state::{
+    Action, Command, Connection, Defragmentation, Defragmented, Origin, Reply, Rules, State, Write,
+};
 
 fn apply(state: &mut State, sequence: u64, action: Action) -> Reply {
     let connection = Connection {
@@ -85,6 +86,7 @@ fn write(state: &mut State, number: u8, length: Option<usize>) {
             session,
             identities,
             write,
+            advances_enabled: false,
         },
     );
     assert!(

@@ -75,6 +75,7 @@ fn sample() -> (Command, State) {
             session: grant.session,
             identities: Arc::new([]),
             write,
+            advances_enabled: false,
         },
     );
     state.apply(Zxid(2), command.clone());

@@ -11,9 +11,11 @@ use quorate_protocol::extension::{CheckStat, ExtendedWrite, Subtree};
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{AclEntry, Password, SessionId, Stat, Zxid};
-use quorate_state::internal::{Action, Command, Digester, PartialState, Scope, digest_in_stub};
 use quorate_state::kv::{self, Compare, Keys, Op, Put, Relation, Request, Secret, Target, Txn};
-use quorate_state::{Connection, Origin, Rules, SnapshotError, State, Write};
+use quorate_state::{
+    Action, Command, Connection, Digester, Origin, PartialState, Rules, Scope, SnapshotError,
+    State, Write, digest_in_stub,
+};
 
 const PATHS: [&str; 6] = ["/a", "/a/in", "/a/in/x", "/a/inner", "/b", "/b/y"];
 const KEYS: [&str; 4] = ["in/a", "in/b", "out/a", "out/b"];
@@ -178,7 +180,7 @@ fn commands(actions: Vec<Action>, enforce_quota: bool) -> Vec<(Zxid, Command)> {
 fn whole(commands: &[(Zxid, Command)]) -> State {
     let mut state = State::new();
     for (zxid, command) in commands {
-        state.apply_command(*zxid, command.clone());
+        state.apply(*zxid, command.clone());
     }
     state
 }

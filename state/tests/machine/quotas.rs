@@ -46,6 +46,7 @@ impl World {
             session: self.session,
             identities: Arc::new([]),
             write,
+            advances_enabled: false,
         });
     }
 

@@ -38,6 +38,7 @@ fn write(state: &mut State, sequence: u64, write: Write) -> Applied {
         session: session(1),
         identities: Arc::new([Id::digest(b"user:secret")]),
         write,
+        advances_enabled: false,
     };
     apply(state, 1, sequence, action)
 }

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_protocol::internal::shell_word;
-use quorate_server::config::FullConfig;
-use quorate_server::internal::{AccessError, check_access, required_tls_files};
+use quorate_server::config::Config;
+use quorate_server::repair::offline::access::{AccessError, check as check_access};
 use rustix::process::geteuid;
 
 use super::service::Service;
@@ -56,20 +56,19 @@ impl ServerUser {
     }
 
     /// Returns the first reason why the server could not use its configuration `file`, its TLS files or its directories.
-    pub(super) fn error(&self, file: &Path, full: &FullConfig) -> Option<String> {
-        let config = &full.config;
+    pub(super) fn error(&self, file: &Path, config: &Config) -> Option<String> {
         let audit = config.authentication.audit.as_ref();
-        let optional = [&config.backup_dir, &full.extra.archive_dir];
+        let optional = [&config.backup_dir, &config.archive_dir];
         let optional = optional.into_iter().chain(audit.map(|it| &it.file));
         let mut written = [&config.data_dir, &config.log_dir]
             .into_iter()
             .chain(optional.flatten());
         let forbidden = written.find_map(|it| self.service.as_ref()?.forbids(it));
-        let mut read = required_tls_files(full).into_iter().chain([file.into()]);
+        let mut read = config.required_tls_files().into_iter().chain([file.into()]);
         let hidden = read.find_map(|it| self.service.as_ref()?.hides(&it));
         forbidden
             .or(hidden)
-            .or_else(|| check_access(full).err().map(|it| explain(&it)))
+            .or_else(|| check_access(config).err().map(|it| explain(&it)))
     }
 
     /// Describes the hidden paths that the configuration `file` names. A key without effect may name one too.

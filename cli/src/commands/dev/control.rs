@@ -15,7 +15,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::future::join_all;
 use quorate_protocol::SessionId;
-use quorate_server::network::{Listener, Network as _, SystemNetwork};
+use quorate_server::system::network::{Listener, Network as _, SystemNetwork};
 use quorate_testing::internal::{Link, LinkState};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -64,7 +64,8 @@ pub(super) async fn serve(control: Option<Control>, ensemble: &Arc<Ensemble>) ->
             links: Mutex::default(),
         });
         let router = Router::new().fallback(respond).with_state(faults);
-        quorate_server::http::serve(listener, router, IDLE_TIMEOUT, Default::default()).await;
+        quorate_server::admin::http::serve(listener, router, IDLE_TIMEOUT, Default::default())
+            .await;
     }
     pending().await
 }

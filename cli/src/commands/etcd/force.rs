@@ -6,13 +6,13 @@
 
 use std::path::Path;
 
-use quorate_server::clock::SystemClock;
-use quorate_server::founding::force_new_ensemble;
-use quorate_server::internal::{FORCE_MARKER, entered_with_force_flag};
-use quorate_server::offline::Folders;
-use quorate_server::random::SystemRandomness;
+use quorate_server::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
+use quorate_server::bootstrap::files::force_new_ensemble;
+use quorate_server::repair::offline::Folders;
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::replace;
+use quorate_server::system::clock::SystemClock;
+use quorate_server::system::random::SystemRandomness;
 
 use super::flags::Flags;
 use super::members::{forget_saved, has_prepared_data, log_dir};

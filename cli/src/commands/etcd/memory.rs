@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use quorate_etcd_files::{Census, is_data_dir};
-use quorate_state::internal::{
-    KEY_LIST_BYTES, LEASE_MEMORY_BYTES, LEASED_KEY_BYTES, VERSION_BYTES,
-};
+use quorate_state::{KEY_LIST_BYTES, LEASE_MEMORY_BYTES, LEASED_KEY_BYTES, VERSION_BYTES};
 
 const BASE_MIB: u64 = 200;
 

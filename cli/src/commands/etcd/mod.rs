@@ -18,10 +18,11 @@ use std::io::Write as _;
 use std::path::Path;
 
 use clap::Args as _;
+use quorate_server::Server;
 use quorate_server::config::{ConfigWarning, FullConfig, Override};
-use quorate_server::offline::Folders;
+use quorate_server::repair::offline::Folders;
 use quorate_server::storage::StorageError;
-use quorate_server::{Server, build};
+use quorate_server::system::build;
 use tempfile::TempDir;
 
 use self::flags::Flags;
@@ -107,13 +108,15 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
     let assumed = members::assume(flags, data_dir, &translated.peer, is_forced)?;
     let (full, warnings) = load(&assumed.membership, &translated)?;
     let _warnings = is_check.then(print_logged_warnings);
-    Server::check(&full).map_err(serve::refuse_to_start)?;
+    Server::check(&full.config).map_err(serve::refuse_to_start)?;
     if is_check {
-        quorate_server::internal::check_access(&full).map_err(|error| {
+        quorate_server::repair::offline::access::check(&full.config).map_err(|error| {
             Failure::new(Exit::DataDirectory, super::check::access::explain(&error))
         })?;
-        let is_verified =
-            quorate_server::internal::verify_etcd_data(data_dir, &full.config.log_dir);
+        let is_verified = quorate_server::bootstrap::files::etcd::verify_etcd_data(
+            data_dir,
+            &full.config.log_dir,
+        );
         if !is_verified.or_fail(Exit::DataDirectory)? {
             say!(std: "etcd is running, so its data files were not checked: check again once it has stopped");
         }

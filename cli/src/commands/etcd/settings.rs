@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_server::config::Override;
-use quorate_server::network::unix::PEER_PREFIX;
+use quorate_server::system::network::unix::PEER_PREFIX;
 
 use super::flags::Flags;
 use super::tls::SelfSigned;

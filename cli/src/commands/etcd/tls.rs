@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_certificates::Certificate;
-use quorate_server::clock::{Clock as _, SystemClock};
-use quorate_server::internal::{create_directories, inherit_owner};
 use quorate_server::storage::file::sync_name;
+use quorate_server::system::clock::{Clock as _, SystemClock};
+use quorate_server::system::ownership::{create_directories, inherit_owner};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
 
 use super::flags::Flags;

@@ -5,14 +5,13 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use quorate_protocol::ZnodePath;
-use quorate_server::internal::create_file;
 use quorate_server::locks::ETCD_PREFIX;
 use quorate_server::storage::file::sync_name;
+use quorate_server::system::ownership::create_file;
 
 use super::{Export, keys};
-use crate::Failure;
-use crate::print;
 use crate::shared::{lines, past};
+use crate::{Failure, print};
 
 pub(super) fn run(given: &Export) -> Result<(), Failure> {
     let (top, prefix) = (&given.path, given.path.strip_prefix(ETCD_PREFIX));

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use quorate_server::internal::change_owner;
+use quorate_server::system::ownership::change_owner;
 use quorate_zookeeper_files::SUBFOLDER;
 use rustix::fs::{Dir, Mode, OFlags, open, openat};
 

@@ -8,11 +8,10 @@ use std::io::{self, Write};
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{AclEntry, CreateMode, Id, Zxid, request};
-use quorate_server::internal::{Contents, read_entry};
-use quorate_server::offline::ZxidBase;
+use quorate_server::repair::offline::ZxidBase;
+use quorate_server::repair::offline::contents::{Contents, read as read_entry};
 use quorate_server::storage::log::LogEntry;
-use quorate_state::internal::{Action, Command};
-use quorate_state::{Rules, Session, Write as Request};
+use quorate_state::{Action, Command, Rules, Session, Write as Request};
 use serde::Serialize;
 
 /// One line.

@@ -12,17 +12,16 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use quorate_server::backup;
-use quorate_server::offline::merge::{MergeError, Merged, Source, merge};
-use quorate_server::offline::{Folders, ZxidBase};
+use quorate_server::repair::offline::merge::{MergeError, Merged, Source, merge};
+use quorate_server::repair::offline::{Folders, ZxidBase};
 use quorate_server::storage::StorageError;
 use quorate_server::storage::log::inspect::{Batch, Item};
 use quorate_server::storage::log::{EntryId, LogEntry, LogState, SavedVote};
 use serde::Serialize;
 
-use crate::print;
 use crate::shared::files::{self, Form, Place, Places};
 use crate::shared::{backups, past};
-use crate::{Exit, Failure};
+use crate::{Exit, Failure, print};
 
 /// Inspect write-ahead logs
 #[derive(clap::Subcommand)]

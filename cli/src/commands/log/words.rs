@@ -7,12 +7,11 @@ use std::fmt::Display;
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{CreateMode, request};
-use quorate_server::internal::{Contents, read_entry};
-use quorate_server::offline::ZxidBase;
+use quorate_server::repair::offline::ZxidBase;
+use quorate_server::repair::offline::contents::{Contents, read as read_entry};
 use quorate_server::storage::log::LogEntry;
-use quorate_state::Write;
-use quorate_state::internal::{Action, Command};
 use quorate_state::kv::Caller;
+use quorate_state::{Action, Command, Write};
 
 use crate::shared::past::time_text;
 

@@ -9,11 +9,11 @@ use quorate_server::backup::{
     Archive, Continuation, RestoreError, Restored, Sessions, migrate_etcd_snapshot, restore,
     restore_at, restore_etcd_snapshot,
 };
-use quorate_server::clock::{Clock, SystemClock};
-use quorate_server::founding::{Holdings, Terms};
-use quorate_server::random::SystemRandomness;
+use quorate_server::bootstrap::files::{Holdings, Terms};
 use quorate_server::repair::history::{Past, Timeline};
 use quorate_server::storage::DataDir;
+use quorate_server::system::clock::{Clock, SystemClock};
+use quorate_server::system::random::SystemRandomness;
 use quorate_state::State;
 use serde::Serialize;
 use tempfile::NamedTempFile;

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_server::backup::{SaveOptions, Source, receive, save, stream};
-use quorate_server::clock::{Clock, SystemClock};
-use quorate_server::offline::Folders;
+use quorate_server::repair::offline::Folders;
 use quorate_server::storage::StorageError;
+use quorate_server::system::clock::{Clock, SystemClock};
 
 use super::{Backup, Words};
 use crate::online::AdminLogin;

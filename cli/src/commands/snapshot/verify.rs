@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use quorate_server::founding::{Holdings, Legacy, StoreSummary};
-use quorate_server::offline::check::{Report, check};
+use quorate_server::bootstrap::files::{Holdings, Legacy, StoreSummary};
+use quorate_server::repair::offline::check::{Report, check};
 use serde::Serialize;
 
 use super::{Backup, Words};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_server::clock::{Clock as _, SystemClock};
+use quorate_server::system::clock::{Clock as _, SystemClock};
 use regex::Regex;
 
 use super::arguments::{Below, path_of};

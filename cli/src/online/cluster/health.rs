@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_server::clock::{Clock as _, SystemClock};
-use quorate_server::consensus::vitals::{Culprit, Finding};
+use quorate_server::health::diagnosis::{Culprit, Finding};
+use quorate_server::system::clock::{Clock as _, SystemClock};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::status::{WORDS, leader_zxid};

@@ -1,6 +1,6 @@
 //! Names the cause when followers do not store the leader's entries: their disks, their links, or the leader's links.
 
-use quorate_server::consensus::vitals::Diagnosis;
+use quorate_server::health::diagnosis::Diagnosis;
 
 use super::health::name;
 use super::survey::Survey;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_server::clock::{Clock as _, SystemClock};
+use quorate_server::system::clock::{Clock as _, SystemClock};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{ConnectString, DialError, FourLetterWords, Host};
-use quorate_server::consensus::vitals::Diagnosis;
+use quorate_server::health::diagnosis::Diagnosis;
 use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate_server::Usage;
-use quorate_server::clock::{Clock as _, SystemClock};
+use quorate_server::system::clock::{Clock as _, SystemClock};
+use quorate_server::traffic::Usage;
 
 use super::super::contexts::unless_empty;
 use super::connections::{self, Connection};

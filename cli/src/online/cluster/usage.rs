@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_server::{ClientUsage, NamespaceUsage, Usage};
+use quorate_server::traffic::{ClientUsage, NamespaceUsage, Usage};
 
 use super::admin::ask;
 use crate::online::verb::*;

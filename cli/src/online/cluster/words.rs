@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use quorate_server::consensus::vitals::Diagnosis;
+use quorate_server::health::diagnosis::Diagnosis;
 
 /// The response to one four-letter word.
 #[derive(Clone, Debug, PartialEq, Eq)]

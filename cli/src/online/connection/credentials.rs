@@ -10,7 +10,8 @@ use std::path::Path;
 use std::sync::Once;
 
 use quorate_client::SaslLogin;
-use quorate_server::authentication::jaas::{self, Section};
+use quorate_server::config::jaas;
+use quorate_server::config::jaas::Section;
 
 use super::kerberos;
 use crate::online::contexts;

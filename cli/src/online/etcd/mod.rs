@@ -8,7 +8,7 @@ use quorate_etcd::wire::{
     KeyValue, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Message, RangeRequest,
     RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use quorate_server::internal::{KeyLock, NODE_ELECTIONS, PYTHON_LOCKS, key_lock, queue_of};
+use quorate_server::locks::keys::{KeyLock, NODE_ELECTIONS, PYTHON_LOCKS, key_lock, queue_of};
 use quorate_state::kv::Keys;
 use tokio::time::timeout;
 

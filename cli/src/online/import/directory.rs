@@ -6,16 +6,15 @@ use std::path::Path;
 
 use quorate_protocol::Zxid;
 use quorate_server::backup::begin_with;
-use quorate_server::clock::SystemClock;
-use quorate_server::random::SystemRandomness;
+use quorate_server::system::clock::SystemClock;
+use quorate_server::system::random::SystemRandomness;
 use quorate_state::{AclId, State, StateBuilder, StoredZnode, ZnodeKind};
 
 use super::{Import, ImportError, missing_upto};
-use crate::print;
 use crate::shared::files::Places;
 use crate::shared::lines::{Line, LineError, Reader, bad};
 use crate::shared::{holdings, progress};
-use crate::{Exit, OrFail as _};
+use crate::{Exit, OrFail as _, print};
 
 /// Session ids are made of zxids, of which they have room for 56 bits.
 const ZXID_MAX: i64 = 1 << 55;

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use quorate_server::internal::NODE_ELECTIONS;
+use quorate_server::locks::keys::NODE_ELECTIONS;
 use quorate_server::locks::{Cause, ETCD_PREFIX, HistoryQuery, Kind, Tenure};
 use quorate_server::serving::locks::LockHistory;
 

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use quorate_client::SessionId;
 use quorate_protocol::ZnodePath;
-use quorate_server::clock::{Clock as _, SystemClock};
 use quorate_server::locks::{Contender, ETCD_PREFIX, HistoryQuery, Kind, Lock};
+use quorate_server::system::clock::{Clock as _, SystemClock};
 use serde::Deserialize;
 
 use super::super::cluster::{admin, clients, hexadecimal};

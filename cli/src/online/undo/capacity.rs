@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorate_etcd::wire::{CapacityResponse, Empty, StatusResponse};
-use quorate_state::internal::VERSION_BYTES;
+use quorate_state::VERSION_BYTES;
 
 use super::key_writes::Write;
 use super::tree_plan::Plan;

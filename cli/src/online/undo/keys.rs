@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_etcd::wire::{KeyValue, RangeRequest, RangeResponse};
-use quorate_server::internal::queue_of;
+use quorate_server::locks::keys::queue_of;
 use quorate_server::locks::{ETCD_PREFIX, KUBERNETES_LEASES};
 use quorate_server::repair::history::Excerpt;
 use quorate_state::kv::{Keys, Pair};

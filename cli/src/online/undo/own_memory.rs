@@ -6,7 +6,8 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
-use quorate_server::internal::{cgroup_memory, reserve_bytes};
+use quorate_server::system::cgroup::cgroup_memory;
+use quorate_server::system::memory::reserve_bytes;
 
 const INTERVAL: Duration = Duration::from_millis(10);
 /// A command that is smaller than this is not the cause of a shortage.

@@ -10,9 +10,9 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, OnceLock, mpsc};
 
 use bytes::Bytes;
-use quorate_server::internal::value_digest;
 use quorate_server::repair::history::Moment;
-use quorate_state::internal::{Digest, digest_in_stub};
+use quorate_server::repair::history::sequel::value_digest;
+use quorate_state::{Digest, digest_in_stub};
 
 use super::own_memory;
 use crate::online::verb::*;

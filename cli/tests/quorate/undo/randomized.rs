@@ -15,11 +15,11 @@ use quorate_client::{AclEntry, Client, Perms, digest_id};
 use quorate_etcd::{EtcdPort, wire};
 use quorate_ports::reserve_port;
 use quorate_server::Server;
-use quorate_server::clock::{Clock, SystemClock};
 use quorate_server::config::FullConfig;
 use quorate_server::environment::Environment;
-use quorate_server::network::SystemNetwork;
 use quorate_server::peers::Links;
+use quorate_server::system::clock::{Clock, SystemClock};
+use quorate_server::system::network::SystemNetwork;
 use quorate_state::Numbers;
 use quorate_state::kv::Keys;
 use rand::rngs::StdRng;
@@ -542,7 +542,7 @@ async fn play(
     let etcd_port = EtcdPort::open(&SystemNetwork, &config.config).unwrap();
     let started = Server::start_with(environment, config, Links::default());
     let server = started.await.unwrap();
-    etcd_port.serves(Some(server.services()));
+    etcd_port.serves(Some(server.node()));
     server.ready().await;
     let client = Client::builder(&format!("127.0.0.1:{}", ports[0]))
         .session_timeout(Duration::from_secs(600))

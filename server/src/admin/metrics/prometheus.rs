@@ -9,7 +9,6 @@ use std::fmt::Write as _;
 use super::families;
 use super::family::{Family, Histogram, Labels, Number, Samples};
 use crate::admin::visitor::Visitor;
-pub use crate::compat::served::{render, render_without_paths};
 use crate::serving::node::Node;
 use crate::system::text::printable_except;
 use crate::system::times::{Buckets, as_f64};
@@ -56,7 +55,7 @@ pub(crate) fn page(server: &Node, visitor: &Visitor, wanted: &Wanted) -> String 
 }
 
 /// Like [`page`], but names no znode or key, for readers who may not be allowed to see them.
-pub(crate) fn page_without_paths(server: &Node, wanted: &Wanted) -> String {
+pub fn page_without_paths(server: &Node, wanted: &Wanted) -> String {
     let mut families = families(server, &Visitor::default());
     families.iter_mut().for_each(Family::hide_paths);
     render_families(server, &families, wanted)

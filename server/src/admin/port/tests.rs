@@ -68,7 +68,7 @@ async fn opened(lines: &str) -> Fixture {
     );
     std::fs::write(&file, text).unwrap();
     let config = Config::load(Some(&file), &[]).unwrap().0;
-    let port = AdminPort::open(&config);
+    let port = AdminPort::open(&config, |_| Router::new());
     let address = loop {
         match port.address() {
             Some(address) => break address,
@@ -87,7 +87,7 @@ impl Fixture {
     async fn start(&self) -> Server {
         let server = Server::start(self.config.clone()).await.unwrap();
         server.ready().await;
-        self.port.serves(server.services());
+        self.port.serves(server.node());
         server
     }
 
@@ -215,7 +215,7 @@ async fn what_does_more_than_look_takes_authorisation() {
     }
     let stats = node.get("/commands/srvr").await.json();
     assert_eq!(stats["server_stats"]["auth_failed_count"], 5);
-    assert!(!server.services().drain.is_draining());
+    assert!(!server.node().drain.is_draining());
 
     let header = "Authorization: digest super:secret\r\n";
     let drained = ask(node.address, "POST /commands/drain", header).await;
@@ -305,7 +305,9 @@ async fn a_port_that_another_program_has_is_taken_when_it_is_free() {
         address.port()
     );
     std::fs::write(&file, text).unwrap();
-    let port = AdminPort::open(&Config::load(Some(&file), &[]).unwrap().0);
+    let port = AdminPort::open(&Config::load(Some(&file), &[]).unwrap().0, |_| {
+        Router::new()
+    });
     sleep(http::BIND_INTERVAL / 4).await;
     assert_eq!(port.address(), None);
     drop(taken);

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use super::exchange;
 use super::formation::ask_status;
 use crate::bootstrap::rules::origin::Kind;
-use crate::config::{Member, Settings};
+use crate::config::{Config, Member};
 use crate::membership::Cluster;
 use crate::membership::peer_admission::PeerAdmission;
 use crate::membership::server_lines::ServerLines;
@@ -29,9 +29,7 @@ fn anonymous_request() -> StatusAsked {
 }
 
 /// Asks the peers in `config` for the members of their ensemble. Returns the members, or why they are unknown, for each peer.
-pub(crate) async fn discover(
-    config: &Settings,
-) -> Result<Vec<Result<Vec<Member>, String>>, TlsError> {
+pub async fn discover(config: &Config) -> Result<Vec<Result<Vec<Member>, String>>, TlsError> {
     let lines = ServerLines::new(&config.members);
     let policy = Arc::new(PeerAdmission::new(NO_SERVER, 0, &lines, None));
     let book = Arc::new(AddressBook::new(lines.addresses()));

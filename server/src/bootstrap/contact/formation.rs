@@ -4,13 +4,10 @@
 
 use quorate_protocol::Zxid;
 
-use crate::membership::peer_admission::PeerAdmission;
-use crate::membership::server_lines::ServerLines;
-use crate::peers::wire::{Probe, ServerStatus, StatusAsked, ZookeeperHistory};
+use crate::peers::wire::{Probe, ServerStatus, StatusAsked};
 use crate::peers::{PeerError, Peers};
 use crate::raft::timings::STATUS_PATIENCE;
 use crate::raft::types::Membership;
-use crate::storage::Identity;
 use crate::system::clock::Clock;
 use crate::system::random::Randomness;
 
@@ -38,13 +35,6 @@ pub(crate) const TWO_ENSEMBLES: &str = "data of two ensembles is never merged; i
 /// Why a server cannot start in its ensemble. One line each, with advice.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormationError {
-    #[error(
-        "server {server} is a member of its ensemble, but its data is missing (dataDir \
-         {data_dir}): restore the data, or move all but myid out of dataDir so that it rejoins as \
-         a new server"
-    )]
-    #[deprecated(note = "a server that has lost its data now rejoins automatically")]
-    DataLost { server: u64, data_dir: String },
     #[error(
         "another server {server} is already running at {address}, this server's address: leave it \
          running; if this server is a copy or was started by mistake, do not start it; otherwise \
@@ -102,31 +92,6 @@ pub fn draw_incarnation(clock: &dyn Clock, randomness: &dyn Randomness) -> u64 {
     randomness.fill(&mut random);
     let time = u64::try_from(clock.wall_ms()).unwrap_or(0);
     time << RANDOM_BITS | u64::from(u32::from_le_bytes(random) >> (32 - RANDOM_BITS))
-}
-
-/// A server without data that looks for its ensemble. [`Server`](crate::Server) does not use this type.
-#[derive(Debug)]
-pub struct NewServer<'a> {
-    pub peers: &'a Peers,
-    /// Shows other servers the ensemble that this one supports.
-    pub peer_admission: &'a PeerAdmission,
-    pub server: u64,
-    /// A random number generated at this startup.
-    pub run: u32,
-    pub lines: &'a ServerLines,
-    /// The identity in the data directory, if there is one and the log is empty: the server was
-    /// stopped during bootstrap.
-    pub identity: Option<Identity>,
-    /// The incarnation for new data.
-    pub incarnation: u64,
-    /// This server's client port, which its peers most likely use as well.
-    pub client_port: u16,
-    /// Id and first zxid for an ensemble that this server proposes.
-    pub proposal: (u64, i64),
-    /// A summary of the ZooKeeper data in the data directory.
-    pub zookeeper: Option<ZookeeperHistory>,
-    /// Why this server must not bootstrap an ensemble, if so.
-    pub founds_nothing: Option<String>,
 }
 
 /// Requests a server's status, falling back to the older probe message if necessary.

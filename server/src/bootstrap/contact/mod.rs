@@ -2,7 +2,7 @@
 //!
 //! These modules gather the inputs of [`rules`](super::rules), before the server has an ensemble and while it runs.
 
-pub(crate) mod discovery;
+pub mod discovery;
 pub(crate) mod etcd_history;
 pub(crate) mod evidence;
 pub(crate) mod exchange;

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
-use quorate_state::internal::Action;
-use quorate_state::{State, kv};
+use quorate_state::{Action, State, kv};
 
 use crate::membership::{Cluster, seats};
 use crate::peers::wire::History;

@@ -11,14 +11,13 @@ use std::path::{Path, PathBuf};
 
 use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Action, Command};
 use quorate_state::kv::{self, Note};
-use quorate_state::{Origin, Rules, State};
+use quorate_state::{Action, Command, Origin, Rules, State};
 
 use crate::bootstrap::contact::etcd_history::EtcdHistory;
 use crate::bootstrap::files::source::{backup_id, contents, contents_at};
 use crate::bootstrap::rules::origin::{self, Kind, Source};
-use crate::config::{Role, Settings};
+use crate::config::{Config, Role};
 use crate::storage::{DataDir, StorageError, file};
 
 /// etcd 3.4 to 3.7 refuse a data directory that has an entry of this name beside `member`.
@@ -62,7 +61,7 @@ pub(super) fn open_member(data_dir: &Path, log_dir: &Path) -> Result<StoppedMemb
 
 impl EtcdData {
     /// Loads and fences etcd's data. `None` if there is none.
-    pub(crate) fn load(config: &Settings) -> Result<Option<Self>, StorageError> {
+    pub(crate) fn load(config: &Config) -> Result<Option<Self>, StorageError> {
         let data_dir = config.data_dir.clone();
         if data_dir.join("snap/db").is_file() {
             let reason = "snap/db shows that it is the directory member of an etcd data directory";
@@ -197,7 +196,7 @@ pub(crate) fn fence(data_dir: &Path) -> Result<(), StorageError> {
 pub(crate) fn preview(
     data_dir: &Path,
     log_dir: &Path,
-    config: Option<&Settings>,
+    config: Option<&Config>,
 ) -> Result<Option<String>, StorageError> {
     if is_migrated(data_dir) {
         let note = "etcd's data here was migrated before and is outdated: a server would only join its running peers";
@@ -252,7 +251,7 @@ pub(crate) fn is_migrated(data_dir: &Path) -> bool {
 /// Returns `None` for a learner.
 fn check_membership(
     stopped: &StoppedMember,
-    config: &Settings,
+    config: &Config,
 ) -> Result<Option<EtcdHistory>, StorageError> {
     const ADVICE: &str = "replace every member of the etcd cluster, or restore a snapshot from `etcdctl snapshot save` with \
                           `quorate snapshot restore --keep-revisions`";
@@ -289,7 +288,7 @@ fn note_cluster(state: &mut State, cluster: u64) {
         rules: Rules::default(),
         action: Action::Kv(kv::Command::of_server(request)),
     };
-    state.apply_command(Zxid(state.last_zxid().0 + 1), command);
+    state.apply(Zxid(state.last_zxid().0 + 1), command);
 }
 
 /// Records that this server now has data of its own, which makes etcd's outdated.

@@ -16,7 +16,7 @@ use quorate_etcd_files::{find_wal_dir, is_data_dir};
 use quorate_zookeeper_files::{SUBFOLDER, newest_file};
 
 use crate::bootstrap::files::{etcd, zookeeper};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::storage::file::sync_name;
 use crate::storage::{DataDir, StorageError};
 use crate::system::ownership;
@@ -51,7 +51,7 @@ pub enum FirstStartError {
     },
 }
 
-/// Why [`write_bootstrap_marker`](super::write_bootstrap_marker) wrote no marker.
+/// Why [`write_bootstrap_marker`] wrote no marker.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
@@ -71,14 +71,14 @@ pub enum BootstrapError {
 }
 
 /// Returns true if the server's directories hold data of Quorate, ZooKeeper or etcd.
-pub(crate) fn has_data(config: &Settings) -> bool {
+pub fn has_data(config: &Config) -> bool {
     DataDir::is_used(&config.data_dir)
         || DataDir::has_log(&config.log_dir)
         || has_data_to_migrate(config)
 }
 
 /// Permits an empty server to bootstrap one ensemble of the configured members. Returns the marker's path.
-pub(crate) fn write_bootstrap_marker(config: &Settings) -> Result<PathBuf, BootstrapError> {
+pub fn write_bootstrap_marker(config: &Config) -> Result<PathBuf, BootstrapError> {
     // Otherwise an unreadable directory would be reported as having data.
     for directory in [&config.data_dir, &config.log_dir] {
         if let Err(error) = fs::read_dir(directory)
@@ -117,7 +117,7 @@ fn write_marker(data_dir: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Checks `datadir.autocreate`, before anything is created.
-pub(crate) fn check_folders(config: &Settings) -> Result<(), FirstStartError> {
+pub(crate) fn check_folders(config: &Config) -> Result<(), FirstStartError> {
     let is_known = |folder: &Path| {
         folder.join(SUBFOLDER).is_dir() || DataDir::was_opened(folder) || is_data_dir(folder)
     };
@@ -133,7 +133,7 @@ pub(crate) fn check_folders(config: &Settings) -> Result<(), FirstStartError> {
 /// Checks that a server without data may take part in a bootstrap, standalone or with peers.
 ///
 /// Markers and data to migrate exist only on the operating system's disk.
-pub(crate) fn check_data(config: &Settings, is_real_disk: bool) -> Result<(), FirstStartError> {
+pub(crate) fn check_data(config: &Config, is_real_disk: bool) -> Result<(), FirstStartError> {
     if config.db_autocreate || is_real_disk && (has_marker(config) || has_data_to_migrate(config)) {
         return Ok(());
     }
@@ -143,16 +143,16 @@ pub(crate) fn check_data(config: &Settings, is_real_disk: bool) -> Result<(), Fi
 }
 
 /// Returns true if an operator has declared that the ensemble is new, so that no absent voter can have its data.
-pub(crate) fn is_declared_new(config: &Settings, is_real_disk: bool) -> bool {
+pub(crate) fn is_declared_new(config: &Config, is_real_disk: bool) -> bool {
     config.etcd.is_new_cluster || is_real_disk && has_marker(config)
 }
 
-fn has_marker(config: &Settings) -> bool {
+fn has_marker(config: &Config) -> bool {
     markers(config).any(|marker| permits(&marker, config))
 }
 
 /// Checks that no WAL of etcd is left without its database, as when only the volume of `--wal-dir` is mounted.
-pub(crate) fn check_etcd_wal(config: &Settings) -> Result<(), StorageError> {
+pub(crate) fn check_etcd_wal(config: &Config) -> Result<(), StorageError> {
     let (data_dir, log_dir) = (&config.data_dir, &config.log_dir);
     let wal_dir = find_wal_dir(data_dir, log_dir);
     let mut files = wal_dir.read_dir().into_iter().flatten().flatten();
@@ -172,7 +172,7 @@ pub(crate) fn check_etcd_wal(config: &Settings) -> Result<(), StorageError> {
 }
 
 /// Durably removes the bootstrap marker, whichever members it names. The server must not serve if this fails.
-pub(crate) fn end_permit(config: &Settings) -> Result<(), StorageError> {
+pub(crate) fn end_permit(config: &Config) -> Result<(), StorageError> {
     for marker in markers(config) {
         match remove(&marker) {
             Ok(()) => {}
@@ -199,7 +199,7 @@ fn remove(file: &Path) -> io::Result<()> {
 }
 
 /// Files that cannot be read count as data.
-fn has_data_to_migrate(config: &Settings) -> bool {
+fn has_data_to_migrate(config: &Config) -> bool {
     let folders = zookeeper::configured(config);
     !matches!(newest_file(&folders), Ok(None))
         || is_data_dir(&config.data_dir)
@@ -207,13 +207,13 @@ fn has_data_to_migrate(config: &Settings) -> bool {
 }
 
 /// ZooKeeper's script writes the marker into `dataDir`, and ZooKeeper looks for it in `dataLogDir`.
-fn markers(config: &Settings) -> impl Iterator<Item = PathBuf> {
+fn markers(config: &Config) -> impl Iterator<Item = PathBuf> {
     let folders = [&config.data_dir, &config.log_dir];
     folders.map(|folder| folder.join(MARKER)).into_iter()
 }
 
 /// Returns true if `marker` exists and permits the configured members.
-fn permits(marker: &Path, config: &Settings) -> bool {
+fn permits(marker: &Path, config: &Config) -> bool {
     match fs::read(marker) {
         Ok(text) => !text.starts_with(HEADER.as_bytes()) || text == marker_text(config).as_bytes(),
         // An empty marker needs no read permission.
@@ -222,7 +222,7 @@ fn permits(marker: &Path, config: &Settings) -> bool {
 }
 
 /// [`HEADER`], followed by `standalone` or by the `server.N` lines.
-fn marker_text(config: &Settings) -> String {
+fn marker_text(config: &Config) -> String {
     if !config.is_ensemble() {
         return format!("{HEADER}standalone\n");
     }

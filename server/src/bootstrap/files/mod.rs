@@ -6,9 +6,9 @@
 //! history, as they refuse servers that are behind what they have seen.
 
 mod beginning;
-pub(crate) mod etcd;
+pub mod etcd;
 pub(crate) mod first_start;
-pub(crate) mod force;
+pub mod force;
 pub(crate) mod ledger;
 mod readable_log;
 mod renewal;
@@ -21,21 +21,20 @@ mod stored_tests;
 mod tests;
 mod undecodable;
 pub(crate) mod used_zxids;
-pub(crate) mod zookeeper;
-pub(crate) mod zookeeper_fence;
+pub mod zookeeper;
+pub mod zookeeper_fence;
 
 use quorate_protocol::Zxid;
 
 pub use self::beginning::{begin, first_state};
 pub(crate) use self::beginning::{continue_state, write_first_snapshot, write_snapshot};
-pub use self::first_start::BootstrapError;
+pub use self::first_start::{BootstrapError, has_data, write_bootstrap_marker};
 pub use self::force::{force_new_ensemble, is_prepared};
 pub(crate) use self::renewal::begin_with;
 pub use self::renewal::{
     End, Holdings, Legacy, MemberSummary, RenewError, Renewed, StoreSummary, Terms, renew,
 };
 pub use self::undecodable::{LeftOut, OnUndecodable};
-pub use crate::compat::configured::{has_data, write_bootstrap_marker};
 
 /// 2025-01-01T00:00:00Z, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_735_689_600_000;

@@ -29,7 +29,7 @@ use super::{Legacy, zookeeper_fence};
 use crate::bootstrap::contact::etcd_history::EtcdHistory;
 use crate::bootstrap::contact::formation::zxid_after;
 use crate::bootstrap::rules::origin::{Kind, Origin, Source};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::peers::wire::ZookeeperHistory;
 use crate::repair::offline;
 use crate::storage::log::is_file_of_log;
@@ -289,7 +289,7 @@ impl ZookeeperData {
     /// [`TakeoverError::Load`].
     pub(crate) async fn load(
         is_simulated: bool,
-        config: &Settings,
+        config: &Config,
         dir: &DataDir,
     ) -> Result<Self, TakeoverError> {
         // Simulated disks hold no ZooKeeper data.
@@ -334,7 +334,7 @@ impl ZookeeperData {
     }
 
     /// Falls back to etcd's data. Fails if both ZooKeeper's and etcd's would be migrated.
-    fn or_etcd(self, config: &Settings, has_own: bool) -> Result<Self, TakeoverError> {
+    fn or_etcd(self, config: &Config, has_own: bool) -> Result<Self, TakeoverError> {
         let data_dir = &config.data_dir;
         if has_own {
             etcd::check_beside_own(data_dir)?;
@@ -526,7 +526,7 @@ fn source_of(restored: &Restored, taken_upto: Option<Zxid>) -> Source {
 /// Writes the marker if this server bootstrapped the ensemble but was interrupted before writing
 /// it.
 pub(crate) fn complete_mark(
-    config: &Settings,
+    config: &Config,
     origin: Origin,
     first: Zxid,
 ) -> Result<(), TakeoverError> {
@@ -544,7 +544,7 @@ pub(crate) fn complete_mark(
 }
 
 /// Keeps ZooKeeper from starting in the directory of a server that has replaced it. A failure does not stop the server.
-pub(crate) fn fence(config: &Settings, origin: Option<Origin>, wall_ms: i64) {
+pub(crate) fn fence(config: &Config, origin: Option<Origin>, wall_ms: i64) {
     let data_dir = &config.data_dir;
     let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
     let asides = entries.filter(|it| it.file_name().to_string_lossy().starts_with(ASIDE));
@@ -763,7 +763,7 @@ fn count(znodes: Option<u64>) -> String {
 /// there is none.
 pub(crate) fn preview(
     own: &offline::Folders,
-    config: Option<&Settings>,
+    config: Option<&Config>,
 ) -> Result<Option<Restored>, TakeoverError> {
     let folders = previewed(own, config);
     if is_old(&folders)? {
@@ -778,7 +778,7 @@ pub(crate) fn preview(
 pub(crate) fn preview_return(
     own: &offline::Folders,
     last: Zxid,
-    config: Option<&Settings>,
+    config: Option<&Config>,
 ) -> Result<Option<Restored>, TakeoverError> {
     let folders = previewed(own, config);
     let went_on = ZookeeperData::beside_own(&folders)?.went_on(last);
@@ -795,7 +795,7 @@ pub(crate) fn preview_return(
 
 fn preview_files(
     folders: &Folders,
-    config: Option<&Settings>,
+    config: Option<&Config>,
 ) -> Result<Option<Restored>, TakeoverError> {
     let is_log_ignored = config.is_some_and(|it| it.ignore_missing_zookeeper_log);
     match load_all(folders, is_log_ignored, &|_, _| {})? {
@@ -807,13 +807,13 @@ fn preview_files(
     }
 }
 
-fn previewed(own: &offline::Folders, config: Option<&Settings>) -> Folders {
+fn previewed(own: &offline::Folders, config: Option<&Config>) -> Folders {
     let log = config.and_then(|it| it.zookeeper_log_dir.as_deref());
     folders(own.data(), log.unwrap_or(own.log()))
 }
 
 /// ZooKeeper's directories, according to this server's configuration.
-pub(crate) fn configured(config: &Settings) -> Folders {
+pub(crate) fn configured(config: &Config) -> Folders {
     let log = config.zookeeper_log_dir.as_ref();
     folders(&config.data_dir, log.unwrap_or(&config.log_dir))
 }

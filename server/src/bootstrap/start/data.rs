@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::bootstrap::files::force::disarm_force_flag;
 use crate::bootstrap::founder::{FirstData, Local, Seed};
 use crate::bootstrap::rules::origin::{Kind, Origin, Source};
-use crate::config::{Role, Settings};
+use crate::config::{Config, Role};
 use crate::metrics::Loading;
 use crate::raft::snapshot_io::{self, Loaded};
 use crate::storage::data_dir::Continued;
@@ -35,7 +35,7 @@ pub(crate) struct Data {
 
 impl Data {
     /// Opens the data that `dir` has.
-    pub(crate) fn open(dir: &DataDir, config: &Settings) -> Result<Self, StorageError> {
+    pub(crate) fn open(dir: &DataDir, config: &Config) -> Result<Self, StorageError> {
         let identity = dir.known_identity()?;
         let snapshots = dir.open_snapshots()?;
         let (failed, storage_failed) = watch::channel(None);
@@ -95,7 +95,7 @@ impl Data {
     }
 
     /// Returns the source of data that a command has prepared, if they are to found an ensemble of several servers.
-    fn prepared_source(&self, dir: &DataDir, config: &Settings) -> Option<Source> {
+    fn prepared_source(&self, dir: &DataDir, config: &Config) -> Option<Source> {
         let (origin, continued) = (dir.origin().and_then(Origin::from_stored), dir.continued());
         let mut voters = config
             .members
@@ -129,7 +129,7 @@ impl Data {
     pub(crate) fn is_undecided(
         &self,
         dir: &DataDir,
-        config: &Settings,
+        config: &Config,
     ) -> Result<bool, StorageError> {
         let is_chosen = dir.origin().is_some() && !self.began_alone() && !dir.joining().is_so()?;
         let has_peers = config.members.iter().any(|it| it.id != config.server_id);
@@ -141,7 +141,7 @@ impl Data {
     pub(crate) fn take_local(
         &mut self,
         dir: &DataDir,
-        config: &Settings,
+        config: &Config,
     ) -> Result<Local, StorageError> {
         let cluster = self.identity.cluster;
         Ok(match self.prepared_source(dir, config) {
@@ -173,7 +173,7 @@ impl Data {
     }
 }
 
-pub(super) fn log_options(config: &Settings) -> LogOptions {
+pub(super) fn log_options(config: &Config) -> LogOptions {
     let default = LogOptions::default();
     // Startup fills the cache before it loads the snapshot, and before any memory is measured.
     let share = crate::system::memory::usable_memory_bytes() / 128;
@@ -206,7 +206,7 @@ fn raise_term(log: &Log, term: u64, server: u64) -> Result<(), StorageError> {
 pub(crate) fn install(
     dir: &mut DataDir,
     first: &FirstData,
-    config: &Settings,
+    config: &Config,
     starts_short: bool,
     wall_ms: i64,
 ) -> Result<(), StorageError> {
@@ -236,7 +236,7 @@ pub(crate) fn begin_to_join(
     identity: Identity,
     (origin, continued): (Option<Origin>, Continued),
     joined_at: Option<(u64, u64)>,
-    config: &Settings,
+    config: &Config,
 ) -> Result<(), StorageError> {
     disarm_force_flag(dir, identity)?;
     // Before there are any data that the server could take for the whole log.

@@ -4,7 +4,7 @@
 //! Without data, it also contacts the members that it has recorded. Where both name a server, the lines have its address.
 
 use crate::bootstrap::files::ledger::LedgerDir;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::membership::record::MemberRecord;
 use crate::membership::server_lines::ServerLines;
 use crate::server::environment::Environment;
@@ -14,9 +14,9 @@ use crate::storage::{DataDir, StorageError};
 /// Returns the configuration with a line for every server to contact.
 pub(super) fn to_contact(
     environment: &Environment,
-    given: &Settings,
+    given: &Config,
     record: Option<&MemberRecord>,
-) -> Result<Settings, StorageError> {
+) -> Result<Config, StorageError> {
     let mut config = given.clone();
     let disk = environment.disk.clone();
     let disk = disk.unwrap_or_else(|| std::sync::Arc::new(RealDisk));

@@ -22,7 +22,7 @@ use crate::bootstrap::files::zookeeper::{self, WentOn, ZookeeperData};
 use crate::bootstrap::files::{Legacy, is_prepared};
 use crate::bootstrap::founder::{Local, Outcome, Seed};
 use crate::bootstrap::rules::origin::{Kind, Origin};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::membership::record::MemberRecord;
 use crate::membership::server_lines::is_loopback;
 use crate::peers::Links;
@@ -38,10 +38,10 @@ use crate::storage::{DataDir, StorageError, unusable};
 pub(crate) struct Start {
     environment: Environment,
     /// As the operator has written it.
-    given: Settings,
+    given: Config,
     record: Option<MemberRecord>,
     /// With the [members](members::to_contact) that a server without data also contacts.
-    config: Settings,
+    config: Config,
     links: Links,
     /// What peers report about the data that were compared last, with their ensemble's id.
     compared: Option<(Arc<Exchange>, u64)>,
@@ -68,7 +68,7 @@ enum Next {
 
 /// What the steps before leave to a server that runs.
 pub(crate) struct Ready {
-    pub(crate) config: Settings,
+    pub(crate) config: Config,
     pub(crate) peer_side: PeerSide,
     pub(crate) dir: DataDir,
     pub(crate) beginning: Beginning,
@@ -95,7 +95,7 @@ pub(crate) struct Beginning {
 impl Start {
     pub(crate) fn new(
         environment: Environment,
-        config: Settings,
+        config: Config,
         record: Option<MemberRecord>,
         links: Links,
     ) -> Self {
@@ -299,7 +299,7 @@ impl Start {
 
 impl Opened {
     /// Continues with the data of an ensemble.
-    async fn resume(&self, data: &Data, config: &Settings) -> Result<(), StartError> {
+    async fn resume(&self, data: &Data, config: &Config) -> Result<(), StartError> {
         self.dir.check_server(config.server_id.into())?;
         let ledger = LedgerDir::of(&self.dir);
         let is_renewed = !data.has_had_leader() && data.began_alone();
@@ -322,7 +322,7 @@ impl Opened {
     async fn agree(
         &mut self,
         mut data: Option<Data>,
-        config: &Settings,
+        config: &Config,
     ) -> Result<(Data, Option<Plan>), StartError> {
         let Self {
             peer_side,
@@ -420,7 +420,7 @@ fn refuse_to_abandon(ledger: &LedgerDir, incarnation: u64) -> Result<(), Storage
 fn clean_up_installation(
     dir: &mut DataDir,
     environment: &Environment,
-    config: &Settings,
+    config: &Config,
 ) -> Result<(), StartError> {
     let Some(stored) = LedgerDir::of(dir).load()? else {
         return Ok(());
@@ -446,7 +446,7 @@ fn clean_up_installation(
 /// before it served clients in this run.
 pub(crate) fn leave_rolled_back(
     environment: &Environment,
-    config: &Settings,
+    config: &Config,
     real: ReportedMembership,
     started_at: Option<Zxid>,
 ) -> Result<(), StartError> {
@@ -475,7 +475,7 @@ pub(crate) fn leave_rolled_back(
 /// Opens and locks the data directories.
 pub(crate) fn open_folders(
     environment: &Environment,
-    config: &Settings,
+    config: &Config,
 ) -> Result<DataDir, StartError> {
     let (data, log) = (&config.data_dir, &config.log_dir);
     Ok(match environment.disk.clone() {
@@ -490,7 +490,7 @@ pub(crate) fn open_folders(
 /// Moves a server's data aside, unless clients have used them.
 pub(crate) fn set_aside_unused(
     environment: &Environment,
-    config: &Settings,
+    config: &Config,
 ) -> Result<(), StartError> {
     let mut dir = open_folders(environment, config)?;
     // Includes the last entries: they may have been acknowledged without being known as committed

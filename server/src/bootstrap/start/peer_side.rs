@@ -26,7 +26,7 @@ use crate::bootstrap::founder::{Local, Outcome, Terms, found};
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::Origin;
 use crate::bootstrap::rules::startup::{Rollback, Successor, after_rollback, is_superseded};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::consensus::Consensus;
 use crate::membership::peer_admission::{EnsembleView, PeerAdmission};
 use crate::membership::server_lines::ServerLines;
@@ -74,7 +74,7 @@ pub(crate) struct PeerSide {
 impl PeerSide {
     /// Starts serving the peer port on `listeners`.
     pub(crate) fn new(
-        config: &Settings,
+        config: &Config,
         run: u32,
         found: &DataDir,
         zookeeper: &ZookeeperData,
@@ -124,7 +124,7 @@ impl PeerSide {
     /// Finds or bootstraps this server's ensemble. `cluster` is the id in its data directory, or 0.
     pub(super) async fn decide(
         &self,
-        config: &Settings,
+        config: &Config,
         (cluster, local): (u64, Local),
         zookeeper: &ZookeeperData,
         ledger: LedgerDir,
@@ -206,7 +206,7 @@ impl PeerSide {
     /// Returns true if the settings allow a bootstrap without [`QUIET_PERIOD`], and no running leader has this address.
     ///
     /// A bootstrap is faster than a leader's next attempt to connect, and cannot be discarded once a client has written.
-    async fn may_skip_wait(&self, config: &Settings) -> bool {
+    async fn may_skip_wait(&self, config: &Config) -> bool {
         if config.etcd.listens_before_bootstrap {
             return false;
         }
@@ -423,7 +423,7 @@ impl PeerSide {
 }
 
 /// Returns the membership node of a server that is the only member.
-fn own_node(config: &Settings) -> PeerNode {
+fn own_node(config: &Config) -> PeerNode {
     let mut node = config.this_member().map(PeerNode::of).unwrap_or_default();
     // As in ZooKeeper, clients of a standalone server see no members.
     if !config.is_ensemble() {

@@ -13,8 +13,7 @@ use quorate_protocol::request::SetWatches2;
 use quorate_protocol::{
     ErrorCode, Id, OpCode, Request, RequestHeader, Response, SessionId, Xid, jute, request,
 };
-use quorate_state::internal::Action;
-use quorate_state::{OpError, Write};
+use quorate_state::{Action, OpError, Write};
 
 use super::gate;
 use crate::admin::four_letter::Word;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use quorate_protocol::handshake::ConnectRequest;
 use quorate_protocol::{Password, SessionId};
-use quorate_state::State;
-use quorate_state::internal::Action;
+use quorate_state::{Action, State};
 use tokio::time::timeout;
 
 use crate::clients::shared::Shared;

@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{ClientSockets, Handover, StartupPort};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::system::network::{Network, SystemNetwork};
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
@@ -17,7 +17,7 @@ fn open(lines: &str) -> (StartupPort, SocketAddr) {
     let file = folder.path().join("zoo.cfg");
     let data = folder.path().display();
     std::fs::write(&file, format!("dataDir={data}\nclientPort=2181\n{lines}\n")).expect("a file");
-    let (config, _) = Settings::load(Some(&file), &[]).expect("a good configuration");
+    let (config, _) = Config::load(Some(&file), &[]).expect("a good configuration");
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let listener = SystemNetwork.listen(any_port, 1024).expect("a free port");
     let address = listener.local_addr().expect("an address");

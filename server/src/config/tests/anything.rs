@@ -47,7 +47,7 @@ fn a_path_with_control_characters_is_escaped_in_every_message() {
 fn the_hint_about_a_txt_file_escapes_control_characters() {
     let files = Files::with("");
     files.write("new\nline.txt", b"");
-    let error = Settings::load(Some(&files.path("new\nline")), &[]).unwrap_err();
+    let error = Config::load(Some(&files.path("new\nline")), &[]).unwrap_err();
     has(&error.to_string(), r"new\nline.txt");
 }
 

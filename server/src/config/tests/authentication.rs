@@ -23,7 +23,7 @@ fn with_jaas(text: &str, lines: &str) -> Files {
     files
 }
 
-fn users(config: &Settings) -> Vec<(&str, &str)> {
+fn users(config: &Config) -> Vec<(&str, &str)> {
     let users = config.authentication.sasl_users.as_deref().unwrap();
     users
         .iter()
@@ -105,7 +105,7 @@ fn the_file_may_be_named_as_java_has_it() {
         format!("file://{path}"),
     ] {
         let named = flag("java.security.auth.login.config", "-D", &written);
-        let (config, _) = Settings::load(Some(&files.path("zoo.cfg")), &[named]).unwrap();
+        let (config, _) = Config::load(Some(&files.path("zoo.cfg")), &[named]).unwrap();
         assert_eq!(users(&config), [("a", "b")], "{written}");
     }
 }
@@ -287,4 +287,15 @@ fn an_audit_log_is_kept_only_if_it_is_asked_for() {
         (default.file, default.file_bytes_max, default.files_kept),
         (None, 10 << 20, 10)
     );
+}
+
+#[test]
+fn debug_output_has_no_secret() {
+    let lines =
+        "DigestAuthenticationProvider.superDigest=super:hunter2=\nssl.keyStore.password=hunter2";
+    let files = Files::with(&format!("{}{lines}\n", outcomes::ALL_ON));
+    let (config, _) = files.load().unwrap();
+    has(config.super_digest.as_ref().unwrap().expose(), "hunter2");
+    let output = format!("{config:?}");
+    assert!(!output.contains("hunter2"), "{output}");
 }

@@ -117,7 +117,7 @@ fn a_malformed_escape_is_reported_with_its_line() {
 #[test]
 fn a_file_that_cannot_be_read_is_named() {
     let files = Files::with("");
-    let load = |path: PathBuf| Settings::load(Some(&path), &[]).unwrap_err();
+    let load = |path: PathBuf| Config::load(Some(&path), &[]).unwrap_err();
     let missing = load(files.path("nowhere.cfg"));
     assert!(
         matches!(missing, ConfigError::Unreadable { .. }),
@@ -134,7 +134,7 @@ fn a_file_that_cannot_be_read_is_named() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_read_error_after_opening_is_reported() {
-    let error = Settings::load(Some(Path::new("/proc/self/mem")), &[]).unwrap_err();
+    let error = Config::load(Some(Path::new("/proc/self/mem")), &[]).unwrap_err();
     assert!(matches!(error, ConfigError::Unreadable { .. }), "{error}");
 }
 

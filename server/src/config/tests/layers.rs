@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn without_a_file_a_server_listens_on_loopback_only_and_keeps_its_data_beside_it() {
-    let (config, warnings) = Settings::load(None, &[]).unwrap();
+    let (config, warnings) = Config::load(None, &[]).unwrap();
     assert_eq!(warnings, Vec::new());
     assert_eq!(config.client_address.to_string(), "127.0.0.1:2181");
     assert_eq!(config.data_dir, PathBuf::from("quorate-data"));
@@ -61,7 +61,7 @@ fn flags_beat_the_environment_and_both_beat_the_file() {
         flag("maxClientCnxns", "QUORATE_CLIENT_CONNECTIONS_MAX", "7"),
         flag("tickTime", "--tick-ms", "300"),
     ];
-    let (config, _) = Settings::load(Some(&files.path("zoo.cfg")), &overrides).unwrap();
+    let (config, _) = Config::load(Some(&files.path("zoo.cfg")), &overrides).unwrap();
     assert_eq!(config.tick_ms, 300);
     assert_eq!(config.connections_per_address_max, some(7));
     assert_eq!(config.connections_max, some(6));
@@ -74,7 +74,7 @@ fn flags_alone_make_a_whole_configuration() {
         flag("clientPort", "--client-port", "0"),
         flag("clientPortAddress", "--client-address", "::1"),
     ];
-    let (config, _) = Settings::load(None, &overrides).unwrap();
+    let (config, _) = Config::load(None, &overrides).unwrap();
     assert_eq!(config.client_address.to_string(), "[::1]:0");
     assert_eq!(config.data_dir, PathBuf::from("/d"));
     assert_eq!(config.log_dir, PathBuf::from("/d"));
@@ -83,16 +83,16 @@ fn flags_alone_make_a_whole_configuration() {
 #[test]
 fn a_port_from_a_flag_stays_on_loopback_without_a_file_and_opens_up_with_one() {
     let port = [flag("clientPort", "--client-port", "2999")];
-    let (alone, _) = Settings::load(None, &port).unwrap();
+    let (alone, _) = Config::load(None, &port).unwrap();
     assert_eq!(alone.client_address.to_string(), "127.0.0.1:2999");
     let files = Files::with("");
-    let (with_file, _) = Settings::load(Some(&files.path("zoo.cfg")), &port).unwrap();
+    let (with_file, _) = Config::load(Some(&files.path("zoo.cfg")), &port).unwrap();
     assert_eq!(with_file.client_address.to_string(), "0.0.0.0:2999");
 }
 
 #[test]
 fn a_bad_flag_is_named_as_the_user_knows_it() {
-    let error = Settings::load(None, &[flag("tickTime", "--tick-ms", "soon")]).unwrap_err();
+    let error = Config::load(None, &[flag("tickTime", "--tick-ms", "soon")]).unwrap_err();
     names(&error.to_string(), &["--tick-ms: ", "\"soon\"", "86400000"]);
 }
 

@@ -85,7 +85,7 @@ fn a_line_with_the_default_changes_nothing() {
         {
             let text = fs::read_to_string(without.path("zoo.cfg")).unwrap();
             without.write("one.cfg", format!("{text}{key}={default}\n").as_bytes());
-            let (with, _) = Settings::load(Some(&without.path("one.cfg")), &[]).unwrap();
+            let (with, _) = Config::load(Some(&without.path("one.cfg")), &[]).unwrap();
             let (plain, _) = without.load().unwrap();
             assert_eq!(with, plain, "{key}={default}");
         }

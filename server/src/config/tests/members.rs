@@ -70,7 +70,7 @@ fn server_lines_are_understood_in_all_their_forms() {
 #[test]
 fn a_lone_server_line_makes_a_standalone_server() {
     let files = Files::raw(b"dataDir=/nowhere\nserver.5=a:2888:3888;127.0.0.1:2190\n");
-    let config = Settings::load(Some(&files.path("zoo.cfg")), &[]).unwrap().0;
+    let config = Config::load(Some(&files.path("zoo.cfg")), &[]).unwrap().0;
     assert_eq!(config.server_id, 5);
     assert_eq!(config.client_address.to_string(), "127.0.0.1:2190");
     let member = config.this_member().unwrap();
@@ -93,7 +93,7 @@ fn a_port_in_both_places_must_be_the_same_one() {
     Files::with("server.1=a:1:2;2181\n").config();
     let files = Files::with("server.1=a:1:2;2181\n");
     let port = [flag("clientPort", "--client-port", "2183")];
-    let (config, _) = Settings::load(Some(&files.path("zoo.cfg")), &port).unwrap();
+    let (config, _) = Config::load(Some(&files.path("zoo.cfg")), &port).unwrap();
     assert_eq!(config.client_address.port(), 2183);
 }
 
@@ -175,7 +175,7 @@ fn servers_named_by_flags_replace_those_of_the_file() {
     let files = Files::with(THREE);
     let server = |value| flag("quorate.server", "--server", value);
     let id = |value| flag("quorate.serverId", "--server-id", value);
-    let load = |overrides: &[Override]| Settings::load(Some(&files.path("zoo.cfg")), overrides);
+    let load = |overrides: &[Override]| Config::load(Some(&files.path("zoo.cfg")), overrides);
     let flags = [
         server("7=x:2888:3888;2181"),
         server("server.8 = y:2888:3888:observer"),
@@ -199,10 +199,10 @@ fn servers_named_by_flags_replace_those_of_the_file() {
         server("8=y:2888:3888"),
         id("7"),
     ];
-    let (config, _) = Settings::load(None, &flags).unwrap();
+    let (config, _) = Config::load(None, &flags).unwrap();
     assert_eq!(config.client_address.to_string(), "0.0.0.0:2199");
 
-    let error = |overrides: &[Override]| Settings::load(None, overrides).unwrap_err().to_string();
+    let error = |overrides: &[Override]| Config::load(None, overrides).unwrap_err().to_string();
     let both = [server("7=x:1:2"), server("7=y:1:2"), id("7")];
     begins(
         &error(&both),
@@ -222,7 +222,7 @@ fn a_server_id_by_flag_counts_more_than_myid() {
     let files = Files::with(THREE);
     files.write("data/myid", b"3\n");
     let id = [flag("quorate.serverId", "--server-id", "2")];
-    let (config, _) = Settings::load(Some(&files.path("zoo.cfg")), &id).unwrap();
+    let (config, _) = Config::load(Some(&files.path("zoo.cfg")), &id).unwrap();
     assert_eq!(config.server_id, 2);
 }
 
@@ -233,7 +233,7 @@ fn a_number_of_servers_that_is_worth_no_more_than_a_lower_one_is_named() {
             .map(|id| flag("quorate.server", "--server", &format!("{id}=h{id}:1:2")))
             .chain([flag("quorate.serverId", "--server-id", "1")])
             .collect();
-        let (_, warnings) = Settings::load(None, &flags).unwrap();
+        let (_, warnings) = Config::load(None, &flags).unwrap();
         warnings.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     // The voters and the failures that they tolerate, then the same for one more voter.
@@ -277,7 +277,7 @@ fn one_server_with_standalone_mode_off_is_an_ensemble_of_one() {
     begins(&Files::with(lines).error(), "data/myid: is missing");
     let files = Files::with(lines);
     files.write("data/myid", b"1");
-    let config = Settings::load(Some(&files.path("zoo.cfg")), &[]).unwrap().0;
+    let config = Config::load(Some(&files.path("zoo.cfg")), &[]).unwrap().0;
     assert!(!config.standalone_enabled);
     assert_eq!(config.members.len(), 1);
 }
@@ -339,6 +339,6 @@ fn a_server_line_with_a_misspelt_key_is_refused_and_others_are_not() {
         has(&error, "server.2?");
     }
     let group = Files::with("server.1=a:1:2\ngroup.2=1:2:3\n");
-    let (config, _) = Settings::load(Some(&group.path("zoo.cfg")), &[]).unwrap();
+    let (config, _) = Config::load(Some(&group.path("zoo.cfg")), &[]).unwrap();
     assert_eq!(config.members.len(), 1);
 }

@@ -34,7 +34,7 @@ fn a_near_miss_in_a_variable_is_refused_even_if_the_image_has_a_default() {
             flag("admin.serverAddress", Override::IMAGE_ADDRESS, "0.0.0.0"),
             flag(key, "ZOO_CFG_EXTRA", "127.0.0.1"),
         ];
-        let error = Settings::load(None, &settings).unwrap_err().to_string();
+        let error = Config::load(None, &settings).unwrap_err().to_string();
         names(&error, &["ZOO_CFG_EXTRA", "admin.serverAddress"]);
     }
 }
@@ -48,7 +48,7 @@ fn a_near_miss_only_warns_if_any_source_sets_the_correct_key() {
 
     let files = Files::with("clientPortAdress=127.0.0.3\n");
     let flags = [flag("clientPortAddress", "--client-address", "127.0.0.2")];
-    let (config, _) = Settings::load(Some(&files.path("zoo.cfg")), &flags).unwrap();
+    let (config, _) = Config::load(Some(&files.path("zoo.cfg")), &flags).unwrap();
     assert_eq!(config.client_address.ip().to_string(), "127.0.0.2");
 }
 

@@ -139,7 +139,7 @@ fn quotes_and_comments_around_a_value_are_stripped() {
             "\"*\"",
         ),
     ];
-    let (config, warnings) = Settings::load(None, &variables).unwrap();
+    let (config, warnings) = Config::load(None, &variables).unwrap();
     assert_eq!((config.tick_ms, warnings.len()), (800, 0));
     assert_eq!(config.four_letter_words, FourLetterWords::All);
 }

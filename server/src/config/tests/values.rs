@@ -239,7 +239,7 @@ fn the_super_digest_shows_nowhere() {
         assert!(!format!("{error} {error:?}").contains("cmV0"), "{error:?}");
         let setting = flag(key, "QUORATE_SUPER_DIGEST", bad);
         assert!(!format!("{setting:?}").contains("cmV0"));
-        let error = Settings::load(None, &[setting]).unwrap_err();
+        let error = Config::load(None, &[setting]).unwrap_err();
         begins(&error.to_string(), "QUORATE_SUPER_DIGEST: ");
         assert!(!format!("{error} {error:?}").contains("cmV0"), "{error:?}");
     }

@@ -73,7 +73,7 @@ async fn scene() {
             paths: vec!["/absent".to_owned(); paths],
             never_used_ms: 0,
         };
-        leader.propose_own(term, reap, None).await.unwrap();
+        leader.propose_as_leader(term, reap, None).await.unwrap();
         index += 1;
         applied(follower, index).await;
         assert_eq!(follower.term(), term);

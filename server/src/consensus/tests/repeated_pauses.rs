@@ -43,7 +43,7 @@ async fn repeated_pauses_do_not_keep_a_silent_session_or_lease_alive() {
     let starting = Server::start_in(environment, ensemble.config(1), Links::default());
     let server = starting.await.unwrap();
     ready(&server).await;
-    let (services, leader) = (server.services(), server.consensus());
+    let (services, leader) = (server.node(), server.consensus());
     let alive = || {
         services.replica.inspect(|state| {
             let leases = state.kv().map_or(0, |store| store.leases().len());
@@ -56,7 +56,10 @@ async fn repeated_pauses_do_not_keep_a_silent_session_or_lease_alive() {
             timeout_ms: 30_000,
             password: Password::default(),
         };
-        leader.propose_own(leader.term(), open, None).await.unwrap();
+        leader
+            .propose_as_leader(leader.term(), open, None)
+            .await
+            .unwrap();
         let grant = Request::Grant { id: 7, ttl_s: 30 };
         services.write_kv(Caller::Nobody, grant).await.unwrap();
         while alive() != (1, 1) {

@@ -1,9 +1,8 @@
 //! The questions about features that release 0.3.0 and earlier ones ask and answer, because their status has no versions,
 //! and the confirmation that release 0.4.0 and earlier ones keep in the etcd store.
 
-use quorate_state::State;
-use quorate_state::internal::version;
 use quorate_state::kv::Note;
+use quorate_state::{State, version};
 
 use super::table::{Record, Unconfirmed, Versions};
 use crate::health::Health;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::{Mutex, MutexGuard};
-use quorate_state::internal::{Command, version};
+use quorate_state::{Command, version};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

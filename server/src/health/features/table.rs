@@ -9,7 +9,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_state::internal::version;
+use quorate_state::version;
 use serde::{Deserialize, Serialize};
 
 const FORMER_MEMBERS_MAX: usize = 16;

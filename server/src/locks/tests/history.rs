@@ -77,6 +77,7 @@ impl Scene {
             session,
             identities,
             write,
+            advances_enabled: false,
         };
         self.of_session(session, action)
     }

@@ -6,7 +6,7 @@ use quorate_state::{Action, Command, Connection, Origin, Reply, Rules, State, Wr
 
 use super::*;
 use crate::locks::Contention;
-use crate::metrics::makes_sequential;
+use crate::metrics::creates_sequential;
 
 /// A state with one session, and its lock directories.
 struct Scene {
@@ -41,7 +41,8 @@ impl Scene {
 
     fn apply(&mut self, action: Action) -> Reply {
         let zxid = Zxid(self.state.last_zxid().0 + 1);
-        let is_sequential = makes_sequential(&action);
+        let is_sequential =
+            matches!(&action, Action::Write { write, .. } if creates_sequential(write));
         let origin = Origin {
             connection: Connection {
                 server: 1,
@@ -72,6 +73,7 @@ impl Scene {
             session: self.session,
             identities: Arc::from([]),
             write,
+            advances_enabled: false,
         })
     }
 

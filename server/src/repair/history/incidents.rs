@@ -8,9 +8,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Action, Command};
 use quorate_state::kv::Request;
-use quorate_state::{Applied, ChangeKind, Reply, State, Write};
+use quorate_state::{Action, Applied, ChangeKind, Command, Reply, State, Write};
 use serde::{Deserialize, Serialize};
 
 use super::Stamp;

@@ -9,9 +9,9 @@ pub(crate) mod chunk;
 mod entries;
 mod incidents;
 mod moment;
-pub(crate) mod remote;
+pub mod remote;
 mod replaying;
-pub(crate) mod sequel;
+pub mod sequel;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timeline;
@@ -27,7 +27,7 @@ pub use self::remote::{Excerpt, Overview};
 pub use self::sequel::{Record, Sequel};
 pub use self::timeline::{Chain, Past, Timeline};
 use crate::backup::SaveError;
-use crate::repair::offline::replay::Unreadable;
+use crate::repair::offline::contents::Unreadable;
 use crate::storage::StorageError;
 
 /// A point in an ensemble's history.

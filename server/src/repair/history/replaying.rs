@@ -3,8 +3,7 @@
 use std::io::{self, Read};
 
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Command, PartialState, Scope};
-use quorate_state::{Applied, SnapshotError, State};
+use quorate_state::{Applied, Command, PartialState, Scope, SnapshotError, State};
 use tokio_util::sync::CancellationToken;
 
 use super::{Chain, HistoryError, Stamp, Timeline};

@@ -6,8 +6,10 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::{Acl, Zxid};
-use quorate_state::internal::{Action, Command, Digest, Digester, digest_in_stub};
-use quorate_state::{Applied, ChangeKind, Numbers, State, StoredZnode, Write, ZnodeKind};
+use quorate_state::{
+    Action, Applied, ChangeKind, Command, Digest, Digester, Numbers, State, StoredZnode, Write,
+    ZnodeKind, digest_in_stub,
+};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 

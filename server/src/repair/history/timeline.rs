@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
-use quorate_state::State;
-use quorate_state::internal::{Digest, Digester, Scope};
+use quorate_state::{Digest, Digester, Scope, State};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 

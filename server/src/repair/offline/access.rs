@@ -9,7 +9,7 @@ use rustix::fs::{Access, access};
 
 use super::Folders;
 use crate::bootstrap::files::ledger;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::repair::history::archive::folder_of;
 use crate::security::audit::DEFAULT_FILE;
 use crate::security::audit::files::OVERFLOW_SUFFIX;
@@ -28,7 +28,7 @@ pub struct AccessError {
 }
 
 /// Checks the data, log, audit, backup and archive directories.
-pub(crate) fn check(config: &Settings) -> Result<(), AccessError> {
+pub fn check(config: &Config) -> Result<(), AccessError> {
     let data = &config.data_dir;
     check_data_access(data, &config.log_dir)?;
     if let Some(audit) = &config.authentication.audit {

@@ -22,15 +22,13 @@ pub use super::sasl_acls::SaslAcls;
 use super::{Folders, ZxidBase};
 use crate::bootstrap::files::zookeeper::{self, Resumed};
 use crate::bootstrap::files::{etcd, is_prepared};
-pub use crate::compat::configured::check_against;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::raft::log_store::to_entry_id;
 use crate::raft::snapshot_io;
 use crate::storage::log::inspect::{Outlook, Scanned};
 use crate::storage::log::{DATA_GONE, EntryId, LOG_GONE, LogEntry, LogState, SavedVote};
 use crate::storage::snapshots::{SnapshotFile, SnapshotStore};
-use crate::storage::unusable;
-use crate::storage::{Identity, StorageError};
+use crate::storage::{Identity, StorageError, unusable};
 
 /// Maximum number of inconsistencies reported per state.
 const FLAWS_MAX: usize = 20;
@@ -205,9 +203,9 @@ pub fn check(folders: &Folders) -> Result<Report, StorageError> {
 }
 
 /// Runs [`check`], and compares the `sasl` ACLs in the data with the users that `config` lets log in.
-pub(crate) fn check_with_acls(
+pub fn check_with_acls(
     folders: &Folders,
-    config: &Settings,
+    config: &Config,
 ) -> Result<(Report, SaslAcls), StorageError> {
     let mut acls = SaslAcls::default();
     let report = check_and_inspect(folders, Some(config), &mut |state| {
@@ -221,7 +219,7 @@ type Inspect<'a> = &'a mut dyn FnMut(&State);
 
 fn check_and_inspect(
     folders: &Folders,
-    config: Option<&Settings>,
+    config: Option<&Config>,
     inspect: Inspect<'_>,
 ) -> Result<Report, StorageError> {
     let mut report = Report {
@@ -288,7 +286,7 @@ fn check_and_inspect(
     Ok(report)
 }
 
-fn check_etcds(folders: &Folders, config: Option<&Settings>, report: &mut Report) {
+fn check_etcds(folders: &Folders, config: Option<&Config>, report: &mut Report) {
     match etcd::preview(folders.data(), folders.log(), config) {
         Ok(None) => {}
         Ok(Some(note)) => {
@@ -306,7 +304,7 @@ fn check_etcds(folders: &Folders, config: Option<&Settings>, report: &mut Report
 /// stale.
 fn check_return(
     folders: &Folders,
-    config: Option<&Settings>,
+    config: Option<&Config>,
     report: &mut Report,
     inspect: Inspect<'_>,
 ) {
@@ -351,7 +349,7 @@ fn takes_over(left: &Restored, report: &mut Report, inspect: Inspect<'_>) {
 /// files or ZooKeeper data.
 fn check_nobodys(
     folders: &Folders,
-    config: Option<&Settings>,
+    config: Option<&Config>,
     report: &mut Report,
     inspect: Inspect<'_>,
 ) -> Result<(), StorageError> {

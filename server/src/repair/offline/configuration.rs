@@ -13,12 +13,11 @@ use serde::Serialize;
 
 use super::Folders;
 use crate::backup::name::describe_unscheduled;
+use crate::bootstrap::contact::formation::FormationError;
 use crate::bootstrap::files::Legacy;
 use crate::bootstrap::files::first_start::{check_data, check_folders, has_data};
-pub use crate::compat::configured::check_with;
-use crate::config::{Override, Settings};
+use crate::config::{Config, Override};
 use crate::membership::MemberRules;
-use crate::membership::formation::FormationError;
 use crate::membership::server_lines::known_addresses;
 use crate::security::tls::{HttpTls, ServerTls};
 use crate::storage::DataDir;
@@ -37,19 +36,14 @@ pub struct Verdict {
     pub warnings: Vec<String>,
 }
 
-/// Looks at a `zoo.cfg`, and at what it names.
-pub fn check(file: &Path) -> Verdict {
-    examine(file, &[]).0
-}
-
-/// Runs [`check`] with the flags and variables of a server. Also returns the settings, if they could be loaded.
-pub(crate) fn examine(file: &Path, overrides: &[Override]) -> (Verdict, Option<Settings>) {
+/// Checks a `zoo.cfg` and the files that it names, with the flags and variables of a server. Also returns the settings, if they could be loaded.
+pub fn check(file: &Path, overrides: &[Override]) -> (Verdict, Option<Config>) {
     let mut verdict = Verdict {
         file: file.to_owned(),
         error: None,
         warnings: Vec::new(),
     };
-    let settings = match Settings::load(Some(file), overrides) {
+    let settings = match Config::load(Some(file), overrides) {
         Ok((settings, warnings)) => {
             verdict.warnings = warnings.iter().map(ToString::to_string).collect();
             settings
@@ -110,13 +104,13 @@ pub(crate) fn examine(file: &Path, overrides: &[Override]) -> (Verdict, Option<S
     (verdict, Some(settings))
 }
 
-fn unscheduled_backups(config: &Settings) -> Option<String> {
+fn unscheduled_backups(config: &Config) -> Option<String> {
     let backups = config.backup_dir.as_ref()?;
     let folders = Folders::beside_a_server(&config.data_dir, &config.log_dir).ok()?;
     describe_unscheduled(folders.identity()?, backups)
 }
 
-fn misplaced_archive(config: &Settings, archive: &Path) -> Option<String> {
+fn misplaced_archive(config: &Config, archive: &Path) -> Option<String> {
     let name = archive.display();
     if !archive.is_dir() {
         return Some(format!(
@@ -142,7 +136,7 @@ fn misplaced_archive(config: &Settings, archive: &Path) -> Option<String> {
 }
 
 /// Directories that the server could not create, because a file is in the way.
-fn blocked_directories(config: &Settings) -> impl Iterator<Item = String> {
+fn blocked_directories(config: &Config) -> impl Iterator<Item = String> {
     let audit = config.authentication.audit.as_ref();
     let audit = audit.and_then(|audit| audit.file.as_deref()?.parent());
     let directories = [
@@ -159,7 +153,7 @@ fn blocked_directories(config: &Settings) -> impl Iterator<Item = String> {
 }
 
 /// The error of a server that lists only itself, and has data of a larger ensemble.
-fn refused_lone_start(config: &Settings) -> Option<FormationError> {
+fn refused_lone_start(config: &Config) -> Option<FormationError> {
     let rules = MemberRules::new(config);
     if config.members.len() > 1 || !DataDir::is_used(&config.data_dir) {
         return None;
@@ -190,7 +184,7 @@ struct Port {
     is_needed: bool,
 }
 
-fn ports(config: &Settings, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<Port> {
+fn ports(config: &Config, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<Port> {
     let port = |key: &str, address, is_needed| Port {
         key: key.to_owned(),
         address,
@@ -280,7 +274,7 @@ fn not_ours(port: &Port) -> Option<(bool, String)> {
 }
 
 /// All names in `server.N` lines, with what they stand for as far as that is found out in time.
-fn addresses_of_names(config: &Settings) -> BTreeMap<String, Vec<IpAddr>> {
+fn addresses_of_names(config: &Config) -> BTreeMap<String, Vec<IpAddr>> {
     let addresses = config.members.iter().flat_map(|member| &member.addresses);
     let mut names: BTreeMap<String, Vec<IpAddr>> = addresses
         .map(|address| (address.host.clone(), Vec::new()))
@@ -305,7 +299,7 @@ fn addresses_of_names(config: &Settings) -> BTreeMap<String, Vec<IpAddr>> {
     names
 }
 
-fn unknown_names(config: &Settings, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<String> {
+fn unknown_names(config: &Config, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<String> {
     let members = config.members.iter();
     let hosts = members.flat_map(|member| {
         let hosts = member.addresses.iter().map(|address| &address.host);
@@ -336,7 +330,7 @@ mod tests {
         let file = folder.path().join("zoo.cfg");
         let text = format!("dataDir={}\nclientPort=24100\n{lines}", data.display());
         fs::write(&file, text).unwrap();
-        check(&file)
+        check(&file, &[]).0
     }
 
     const THREE: &str =

@@ -2,8 +2,7 @@
 
 use std::fmt::Display;
 
-use quorate_state::Configuration;
-use quorate_state::internal::Command;
+use quorate_state::{Command, Configuration};
 
 use crate::membership::configuration;
 use crate::raft::log_store::to_entry;

@@ -149,6 +149,7 @@ impl Maker {
                 session,
                 identities: Arc::new([]),
                 write: Write::Create(create),
+                advances_enabled: false,
             },
         );
     }

@@ -74,10 +74,7 @@ pub struct Merged {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
     /// Different contents for the same term and index.
-    Contents {
-        id: EntryId,
-        servers: (u64, u64),
-    },
+    Contents { id: EntryId, servers: (u64, u64) },
     /// Different entries at an index, both known to be committed.
     Committed {
         index: u64,
@@ -94,9 +91,7 @@ pub enum Difference {
         servers: (u64, u64),
     },
     /// Different zxids for the same index.
-    Zxids {
-        servers: (u64, u64),
-    },
+    Zxids { servers: (u64, u64) },
 }
 
 impl fmt::Display for Difference {
@@ -148,15 +143,10 @@ pub enum MergeError {
     #[error(
         "{path} contains no server data: specify the data directories of servers that have run"
     )]
-    Nobodys {
-        path: PathBuf,
-    },
+    Nobodys { path: PathBuf },
     /// The same server was specified twice.
     #[error("{path} is a second directory of server {server}: specify each server once")]
-    Twice {
-        path: PathBuf,
-        server: u64,
-    },
+    Twice { path: PathBuf, server: u64 },
     /// The directories belong to different ensembles.
     #[error(
         "{path} belongs to ensemble {found:016x}, not to {expected:016x}: specify servers of a single ensemble"

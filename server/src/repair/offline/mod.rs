@@ -5,10 +5,10 @@
 //! [`Folders::lock`] prevents a server from starting during the inspection, and fails if one is
 //! running.
 
-pub(crate) mod access;
+pub mod access;
 pub mod check;
 pub mod configuration;
-pub(crate) mod contents;
+pub mod contents;
 mod disk;
 #[cfg(test)]
 pub(crate) mod maker;

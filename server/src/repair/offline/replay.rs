@@ -3,14 +3,11 @@
 //! The entries between two snapshots must lead from the one's state to the other's, and every state
 //! on the way must be sound.
 
-mod compat;
-
 use quorate_state::State;
 
-pub use self::compat::{Contents, read};
 use super::ZxidBase;
 use super::contents;
-pub use super::contents::Unreadable;
+use super::contents::Unreadable;
 use crate::raft::snapshot_io;
 use crate::storage::log::{EntryId, LogEntry, LogState};
 
@@ -36,7 +33,7 @@ pub fn apply(state: &mut State, zxids: ZxidBase, entry: &LogEntry) -> Result<(),
     let zxid = zxids.zxid(entry.id.index);
     match contents::read(entry)? {
         contents::Contents::Command(command) => {
-            state.apply_command(zxid, *command);
+            state.apply(zxid, *command);
         }
         contents::Contents::Membership {
             configuration: Some(configuration),

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use quorate_protocol::{Acl, Id, Perms};
 use quorate_state::State;
 
-use crate::config::Settings;
+use crate::config::Config;
 
 /// Further users are only counted.
 const USERS_SHOWN_MAX: usize = 5;
@@ -52,7 +52,7 @@ impl Affected {
 }
 
 impl SaslAcls {
-    pub(super) fn of(state: &State, config: &Settings) -> Self {
+    pub(super) fn of(state: &State, config: &Config) -> Self {
         let passwords = config.authentication.sasl_users.as_deref();
         let kerberos = config.kerberos.as_ref();
         let can_log_in = |user: &str| {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::{MultiOp, MultiResult};
 use quorate_protocol::{Id, Response, SessionId, Zxid, request};
-use quorate_state::internal::{Action, Command};
-use quorate_state::{Applied, ChangeKind, OpError, Reply, Write};
+use quorate_state::{Action, Applied, ChangeKind, Command, OpError, Reply, Write};
 
 use super::AuditLog;
 use super::record::{self, Outcome, Record};

@@ -3,9 +3,8 @@
 use std::fmt::Display;
 
 use quorate_protocol::Zxid;
-use quorate_state::Reply;
-use quorate_state::internal::{Action, Command};
 use quorate_state::kv::{Done, Request};
+use quorate_state::{Action, Command, Reply};
 
 use super::AuditLog;
 use super::record::{Outcome, Record};

@@ -29,7 +29,7 @@ use quorate_protocol::Zxid;
 pub(crate) use commands::Draft;
 pub use record::{Outcome, Record};
 
-use crate::config::{AuditConfig, Settings};
+use crate::config::{AuditConfig, Config};
 use crate::system::clock::Clock;
 use files::{Batch, Files};
 
@@ -109,7 +109,7 @@ impl fmt::Debug for AuditLog {
 
 impl AuditLog {
     /// Opens the audit log, if it is enabled.
-    pub(crate) fn new(config: &Settings, clock: &Arc<dyn Clock>) -> Result<Self, AuditError> {
+    pub(crate) fn new(config: &Config, clock: &Arc<dyn Clock>) -> Result<Self, AuditError> {
         let Some(audit) = &config.authentication.audit else {
             return Ok(Self::default());
         };

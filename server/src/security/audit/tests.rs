@@ -273,6 +273,7 @@ impl Client {
             session: self.session(),
             identities: vec![Id::new("ip", "::1"), Id::new("sasl", "bob")].into(),
             write,
+            advances_enabled: false,
         };
         self.apply(1, action);
     }

@@ -21,8 +21,7 @@ use quorate_protocol::Id;
 use sha2::Digest as _;
 use subtle::ConstantTimeEq as _;
 
-pub use crate::config::jaas;
-use crate::config::{DigestAlgorithm, Secret, Settings};
+use crate::config::{Config, DigestAlgorithm, Secret};
 use sasl::Users;
 
 /// A server's authentication rules.
@@ -62,7 +61,7 @@ pub enum Refused {
 
 impl Authentication {
     /// Builds the rules from the configuration. `seed` must be unpredictable.
-    pub(crate) fn of(config: &Settings, seed: &[u8; 32]) -> Self {
+    pub(crate) fn of(config: &Config, seed: &[u8; 32]) -> Self {
         let rules = &config.authentication;
         let users = rules.sasl_users.clone();
         Self {

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use super::{Credentials, TlsError};
-use crate::config::{Settings, TlsPortSettings};
+use crate::config::{Config, TlsPortSettings};
 use crate::security::admin_credentials;
 
 /// Apart from [`ServerTls`](super::ServerTls), which is released and gains no fields.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HttpTls {
+pub struct HttpTls {
     pub(crate) admin: Option<Arc<Credentials>>,
     pub(crate) metrics: Option<Arc<Credentials>>,
 }
 
 impl HttpTls {
-    pub(crate) fn load(config: &Settings) -> Result<Self, TlsError> {
+    pub(crate) fn load(config: &Config) -> Result<Self, TlsError> {
         let metrics = config.metrics_https.as_ref();
         Ok(Self {
             admin: admin_credentials(&config.admin)?,

@@ -14,7 +14,7 @@ mod in_force;
 mod own;
 mod peers;
 mod ports;
-pub(crate) mod probe;
+pub mod probe;
 mod revocation;
 mod slot;
 mod store;
@@ -48,18 +48,14 @@ pub use self::ports::ServerTls;
 use self::revocation::Revocations;
 use self::slot::Stores;
 pub use self::watch::follow;
-pub use crate::compat::configured::ask;
 use crate::config::{ClientAuth, HttpPort, TlsPort, TlsPortSettings};
 use crate::system::clock::{Clock as _, SystemClock};
 pub(crate) use crate::system::network::host_of;
-use crate::system::view_slot::ViewSlot;
 
 /// The reloadable TLS configuration of one kind of port: certificate, trust store and verification
 /// policy.
 pub struct Credentials {
     pub(crate) settings: TlsPortSettings,
-    /// What [`Credentials::settings`] returns.
-    pub(crate) settings_view: ViewSlot,
     /// Shared by every [`InForce`], so that a revocation applies even if the other files cannot be reloaded.
     restrictions: Arc<Restrictions>,
     revocations: Mutex<Revocations>,
@@ -82,10 +78,7 @@ impl fmt::Debug for Credentials {
 impl Credentials {
     /// Reads the files, for a server that its peers reach at `addresses`, each a `host:port`. An expired or otherwise
     /// unacceptable certificate causes only a warning.
-    pub(crate) fn load_at(
-        settings: &TlsPortSettings,
-        addresses: Vec<String>,
-    ) -> Result<Self, TlsError> {
+    pub fn load_at(settings: &TlsPortSettings, addresses: Vec<String>) -> Result<Self, TlsError> {
         let restrictions = Arc::new(Restrictions::new(
             settings.allowed_common_names.clone(),
             settings.allowed_hosts.clone(),
@@ -98,7 +91,6 @@ impl Credentials {
         in_force.warn(settings);
         let credentials = Self {
             settings: settings.clone(),
-            settings_view: ViewSlot::default(),
             restrictions,
             revocations: Mutex::new(revocations),
             in_force: Mutex::new(in_force),

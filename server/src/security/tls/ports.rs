@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Credentials, HttpTls, PeerTls, TlsError, follow};
-use crate::config::{Settings, TlsPortSettings};
+use crate::config::{Config, TlsPortSettings};
 use crate::system::network::tls::PlainClients;
 use crate::system::tasks;
 
@@ -19,7 +19,7 @@ pub struct ServerTls {
 
 impl ServerTls {
     /// `addresses`: those at which the other servers look for this one.
-    pub(crate) fn load(config: &Settings, addresses: &[String]) -> Result<Self, TlsError> {
+    pub(crate) fn load(config: &Config, addresses: &[String]) -> Result<Self, TlsError> {
         let config = &config.tls;
         let load = |settings: &Option<TlsPortSettings>| -> Result<_, TlsError> {
             let settings = settings.as_ref();

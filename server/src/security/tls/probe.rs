@@ -20,7 +20,7 @@ const ANSWER_BYTES_MAX: u64 = 1 << 16;
 
 /// Sends `question` to the local server at `address`, which has the settings `server`, with the files of `client`. Returns
 /// what the server sends before it closes the connection.
-pub(crate) fn ask(
+pub fn ask(
     server: &TlsPortSettings,
     client: &TlsPortSettings,
     address: SocketAddr,

@@ -9,14 +9,14 @@ use std::path::Path;
 use rustix::fs::{Access, access};
 
 use super::StartError;
-use crate::config::{ListenAddress, PeerAddress, Settings};
+use crate::config::{Config, ListenAddress, PeerAddress};
 use crate::security::tls::{HttpTls, ServerTls};
 use crate::storage::StorageError;
 use crate::system::network::unix::PEER_PREFIX;
 use crate::system::platform::WILDCARD_IS_EXCLUSIVE;
 
 /// Checks that the certificates load, that the addresses can be bound together, and that the directories are writable.
-pub(crate) fn check(config: &Settings) -> Result<(), StartError> {
+pub(crate) fn check(config: &Config) -> Result<(), StartError> {
     let options = &config.etcd;
     ServerTls::load(config, &[])?;
     HttpTls::load(config)?;

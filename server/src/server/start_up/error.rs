@@ -3,11 +3,11 @@
 use std::io;
 use std::net::SocketAddr;
 
+use crate::bootstrap::contact::formation::FormationError;
 use crate::bootstrap::files::RenewError;
 use crate::bootstrap::files::first_start::FirstStartError;
 use crate::bootstrap::files::zookeeper::TakeoverError;
 use crate::consensus::ConsensusError;
-use crate::membership::formation::FormationError;
 use crate::security::audit::AuditError;
 use crate::security::tls::TlsError;
 use crate::storage::StorageError;

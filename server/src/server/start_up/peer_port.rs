@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use futures_util::future::join_all;
 
 use super::StartError;
-use crate::config::{ListenAddress, Member, PeerAddress, Settings};
+use crate::config::{Config, ListenAddress, Member, PeerAddress};
 use crate::membership::server_lines::says_this_machine;
 use crate::peers::listener::BACKLOG;
 use crate::system::network::unix::{Acceptor, PEER_PREFIX, peer_socket};
@@ -17,7 +17,7 @@ use crate::system::network::{Listener, Network, listen_everywhere};
 /// machine. No listeners without either.
 pub(crate) async fn bind(
     network: &dyn Network,
-    config: &Settings,
+    config: &Config,
     given: &[ListenAddress],
 ) -> Result<Vec<Acceptor>, StartError> {
     if !given.is_empty() && !config.quorum_listen_on_all_ips {
@@ -112,7 +112,7 @@ async fn resolve(network: &dyn Network, address: &PeerAddress) -> io::Result<Vec
 /// is known to be on another machine. That peer has another address for the name.
 async fn is_local_alias(
     network: &dyn Network,
-    config: &Settings,
+    config: &Config,
     own: &PeerAddress,
     found: &[SocketAddr],
 ) -> bool {
@@ -147,7 +147,7 @@ async fn is_local_alias(
 /// address translation, or the name does not resolve yet.
 async fn bind_own(
     network: &dyn Network,
-    config: &Settings,
+    config: &Config,
     address: &PeerAddress,
 ) -> io::Result<Option<Listener>> {
     let listened = match resolve(network, address).await {

@@ -82,7 +82,7 @@ impl Allowance {
 
 /// The [`Headroom`] of the last measurement, less what was admitted since.
 #[derive(Debug)]
-pub(crate) struct Backstop {
+pub struct Backstop {
     data: AtomicI64,
     clients: AtomicI64,
     watches: AtomicI64,
@@ -297,7 +297,7 @@ impl Backstop {
     }
 
     /// Returns true if even the smallest write that adds data is refused.
-    pub(crate) fn rejects_growth(&self) -> bool {
+    pub fn rejects_growth(&self) -> bool {
         self.data.load(Relaxed) < OPERATION_BYTES.cast_signed()
     }
 

@@ -7,9 +7,8 @@ use quorate_protocol::extension::ExtendedWrite;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{CreateMode, Id, SessionId};
-use quorate_state::internal::LEASE_MEMORY_BYTES;
 use quorate_state::kv::{AuthChange, Import, Keys, Op, Put, Request, Step, Store};
-use quorate_state::{State, Write};
+use quorate_state::{LEASE_MEMORY_BYTES, State, Write};
 
 use crate::locks::KUBERNETES_LEASES;
 use crate::locks::keys::is_deleted_object;

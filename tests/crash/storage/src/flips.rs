@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_server::offline::Folders;
+use quorate_server::repair::offline::Folders;
 use quorate_server::storage::log::LogState;
 use quorate_server::storage::{Identity, StorageError};
 

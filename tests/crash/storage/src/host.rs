@@ -1,6 +1,6 @@
 //! Runs a proof on one thread, with virtual time, as a simulated server's tasks run.
 
-use quorate_server::tasks::Host;
+use quorate_server::system::tasks::Host;
 use tokio::runtime::{Builder, RngSeed};
 
 /// Runs it to its end.

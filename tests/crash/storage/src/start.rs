@@ -5,9 +5,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate_server::consensus::snapshot_io;
-use quorate_server::offline::ZxidBase;
-use quorate_server::offline::replay;
+use quorate_server::raft::snapshot_io;
+use quorate_server::repair::offline::{ZxidBase, replay};
 use quorate_server::storage::file::Disk;
 use quorate_server::storage::log::{EntryId, FatalHook, Log, LogEntry, LogOptions, LogState};
 use quorate_server::storage::snapshots::SnapshotStore;

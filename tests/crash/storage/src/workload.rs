@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_protocol::request::{Create, Delete, SetData};
 use quorate_protocol::{AclEntry, Password, SessionId};
-use quorate_server::consensus::types::StoredMembership;
-use quorate_server::offline::{ZxidBase, replay};
+use quorate_server::raft::types::StoredMembership;
+use quorate_server::repair::offline::{ZxidBase, replay};
 use quorate_server::storage::StorageError;
 use quorate_server::storage::file::Disk;
 use quorate_server::storage::log::{Completion, EntryId, Log, LogEntry, SavedVote};
@@ -735,6 +735,7 @@ impl Worker {
             session,
             identities: Arc::new([]),
             write,
+            advances_enabled: false,
         }
     }
 

@@ -242,6 +242,7 @@ fn create(session: SessionId, path: &str, flags: i32) -> Action {
             acl: vec![AclEntry::open()],
             flags,
         }),
+        advances_enabled: false,
     }
 }
 

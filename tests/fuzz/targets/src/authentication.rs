@@ -1,6 +1,7 @@
 //! What clients send to prove who they are, and the file that says who may.
 
-use quorate_server::authentication::{certificate, jaas, log_in};
+use quorate_server::config::jaas;
+use quorate_server::security::authentication::{certificate, log_in};
 
 /// Tokens of SASL with NUL between them, then a certificate, then a file of users: nobody logs in by chance, a
 /// subject is printed so that an ACL can name it, and errors are one line.

@@ -8,7 +8,8 @@ use quorate_protocol::frame::FrameCodec;
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
 use quorate_protocol::{OpCode, Request, RequestHeader, Response, jute};
 use quorate_server::admin::four_letter::Word;
-use quorate_server::client_port::greeting::{self, Greeting};
+use quorate_server::clients::greeting;
+use quorate_server::clients::greeting::Greeting;
 
 use crate::chunks::Chunks;
 

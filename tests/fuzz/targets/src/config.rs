@@ -9,8 +9,8 @@ use std::sync::{LazyLock, Mutex};
 
 use quorate_client::ConnectString;
 use quorate_server::config::{FullConfig, Member, Override};
-use quorate_server::consensus::membership::plan::{ReconfigRequest, plan};
-use quorate_server::consensus::types::Membership;
+use quorate_server::membership::plan::{ReconfigRequest, plan};
+use quorate_server::raft::types::Membership;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 /// Files without a name, in memory: they leave nothing behind.
@@ -30,7 +30,7 @@ fn fill(file: &mut File, contents: &[u8]) -> PathBuf {
 ///
 /// An override ensures that no `myid` is found. No host name is resolved.
 pub fn zoo_cfg(input: &[u8]) {
-    quorate_server::internal::disable_name_lookups();
+    quorate_server::config::lookup::disable_name_lookups();
     let mut files = FILES.lock().unwrap_or_else(|held| held.into_inner());
     let [main, dynamic] = &mut *files;
     let (text, dynamic_text) = match input.iter().position(|byte| *byte == 0) {

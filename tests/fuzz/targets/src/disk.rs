@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_server::consensus::types::StoredMembership;
+use quorate_server::raft::types::StoredMembership;
 use quorate_server::storage::StorageError;
 use quorate_server::storage::data_dir::Identity;
 use quorate_server::storage::file::Disk;

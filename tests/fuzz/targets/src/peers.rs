@@ -7,9 +7,10 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use quorate_server::peer_port::wire::{
-    self, Append, Appended, Forward, Frame, FrameReader, Hello, Kind, PeerRequest, PeerResponse,
-    Probe, Probed, Refusal, Rejoin, ServerStatus, SnapshotBegin, SnapshotChunk, SnapshotTaken,
+use quorate_server::peers::wire;
+use quorate_server::peers::wire::{
+    Append, Appended, Forward, Frame, FrameReader, Hello, Kind, PeerRequest, PeerResponse, Probe,
+    Probed, Refusal, Rejoin, ServerStatus, SnapshotBegin, SnapshotChunk, SnapshotTaken,
     StatusAsked, Transfer, Transferred, VoteAsked, Voted, Welcome,
 };
 use serde::Serialize;

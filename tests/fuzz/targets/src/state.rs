@@ -10,8 +10,8 @@ use quorate_protocol::request::{self, SetWatches2};
 use quorate_protocol::{
     AclEntry, EventType, Id, OpCode, Password, Perms, Request, Response, SessionId, Zxid,
 };
-use quorate_server::client_port::dispatch::{Route, route};
-use quorate_server::outbox::LocalRequest;
+use quorate_server::clients::dispatch::{Route, route};
+use quorate_server::replica::outbox::LocalRequest;
 use quorate_state::{
     Action, Applied, Change, ChangeKind, Command, Configuration, Connection, Origin, Query, Reader,
     Rules, SessionEvent, State, WatchKind, WatchTable, WatcherType, Write, internal, rearm,
@@ -313,6 +313,7 @@ impl World {
             session,
             identities: identities(i),
             write,
+            advances_enabled: false,
         };
         self.apply(connection, sequence, rules, action);
     }

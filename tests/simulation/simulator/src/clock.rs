@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use quorate_server::clock::Clock;
+use quorate_server::system::clock::Clock;
 use tokio::time::Instant;
 
 /// The wall clock when a simulation begins, in milliseconds since 1970: some day in 2026.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_protocol::Zxid;
 use quorate_server::Server;
 use quorate_server::config::FullConfig;
-use quorate_server::consensus::Role;
+use quorate_server::raft::Role;
 use quorate_state::State;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_server::network::{
+use quorate_server::system::network::{
     Listener, Network, SimulatedListener, SimulatedSocket, SimulatedStream, Stream,
 };
 use rand::rngs::SmallRng;

@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use quorate_etcd::EtcdPort;
 use quorate_server::config::{FullConfig, Override};
 use quorate_server::environment::Environment;
-use quorate_server::network::Network;
-use quorate_server::peer_port::Links;
-use quorate_server::random::Randomness;
+use quorate_server::peers::Links;
 use quorate_server::replica::Witness;
-use quorate_server::tasks::Host;
+use quorate_server::system::network::Network;
+use quorate_server::system::random::Randomness;
+use quorate_server::system::tasks::Host;
 use quorate_server::{Server, StartError};
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
@@ -199,7 +199,7 @@ async fn run(
     let etcd = etcd.map_err(|(_, error)| Exit::failed(&error))?;
     let mut server = Server::start_with(environment, config, Links::default()).await?;
     loop {
-        etcd.serves(Some(server.services()));
+        etcd.serves(Some(server.node()));
         let running = Arc::new(server);
         *status.lock() = Status::Up(Arc::clone(&running));
         let gives_way = tokio::select! {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_checker::history::{CreateKind, History};
 use quorate_checker::{Report, check};
-use quorate_server::network::Network;
+use quorate_server::system::network::Network;
 use quorate_workload::{Dice, Manners, Raw, Recorder, Servers, Workload};
 use tokio::sync::watch;
 

@@ -65,6 +65,7 @@ impl LogEntry {
                     session,
                     identities,
                     write,
+                    ..
                 } => LogCommand::Write {
                     session: session.get(),
                     identities: Arc::clone(&identities),
@@ -87,7 +88,10 @@ impl LogEntry {
                     paths: paths.into_iter().map(Path::from).collect(),
                     never_used_ms,
                 },
-                Action::Marker { .. } | Action::Admit { .. } | Action::Kv(_) => LogCommand::Blank,
+                Action::Marker { .. }
+                | Action::Admit { .. }
+                | Action::Kv(_)
+                | Action::CompactImport(_) => LogCommand::Blank,
             },
         }
     }

@@ -21,7 +21,7 @@ use quorate_protocol::{
     OpCode, Password, ReplyHeader, Request as Wire, RequestHeader, Response, SessionId,
     WatcherEvent, Xid, Zxid, jute,
 };
-use quorate_server::network::{Network, ReadHalf, WriteHalf};
+use quorate_server::system::network::{Network, ReadHalf, WriteHalf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -15,7 +15,7 @@ use quorate_checker::history::{
     WatchList,
 };
 use quorate_protocol::{ErrorCode, Id, Password, Request as Wire, request};
-use quorate_server::network::Network;
+use quorate_server::system::network::Network;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_checker::history::{Outcome, Request, SessionStep};
 use quorate_protocol::ErrorCode;
-use quorate_server::network::{Network, SystemNetwork};
+use quorate_server::system::network::{Network, SystemNetwork};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use quorate_checker::history::{CreateKind, Request};
 use quorate_protocol::frame::MAX_FRAME_BYTES_DEFAULT;
 use quorate_protocol::{AclEntry, Request as Wire, Xid, request};
-use quorate_server::network::{Network, Stream};
+use quorate_server::system::network::{Network, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -4,8 +4,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use quorate_protocol::Zxid;
-use quorate_state::internal::{Action, Command};
-use quorate_state::{Origin, Rules, State, kv};
+use quorate_state::{Action, Command, Origin, Rules, State, kv};
 
 use super::{End, Holdings, NO_SERVER, RenewError, export};
 use crate::bootstrap::contact::usage;
@@ -18,8 +17,7 @@ use crate::raft::snapshot_io;
 use crate::raft::types::{LogId, Membership, StoredMembership};
 use crate::repair::history::{Past, Timeline};
 use crate::repair::offline::contents::{self, Contents};
-use crate::repair::offline::replay;
-use crate::repair::offline::{Folders, ZxidBase};
+use crate::repair::offline::{Folders, ZxidBase, replay};
 use crate::storage::data_dir::StoredOrigin;
 use crate::storage::snapshots::SnapshotStore;
 use crate::storage::{DataDir, Identity, StorageError};
@@ -319,7 +317,7 @@ impl Legacy {
                 rules: Rules::default(),
                 action,
             };
-            self.state.apply_command(zxid, expire);
+            self.state.apply(zxid, expire);
         }
     }
 }

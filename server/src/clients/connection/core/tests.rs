@@ -7,7 +7,7 @@ use quorate_protocol::request::{Auth, PathOnly, Reconfig, Watched};
 use quorate_protocol::{AclEntry, Perms, Zxid};
 
 use super::*;
-use crate::config::Settings;
+use crate::config::Config;
 use crate::security::authentication::Authentication;
 
 const SESSION: i64 = 7;
@@ -324,7 +324,7 @@ fn rules(lines: &str) -> ConnectionSettings {
         jaas.display()
     );
     std::fs::write(&file, text).expect("it is writable");
-    let (config, _) = Settings::load(Some(&file), &[]).expect("a good configuration");
+    let (config, _) = Config::load(Some(&file), &[]).expect("a good configuration");
     ConnectionSettings {
         authentication: Arc::new(Authentication::of(&config, &[1; 32])),
         ..settings()

@@ -10,7 +10,7 @@
 use std::sync::{Arc, LazyLock};
 
 use quorate_protocol::{ErrorCode, OpCode};
-use quorate_state::internal::{Action, Command};
+use quorate_state::{Action, Command};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_state::State;
-use quorate_state::internal::Action;
+use quorate_state::{Action, State};
 use tokio::time::Instant;
 
 use super::super::gate::DELAYS_PER_TIMEOUT;

@@ -1,7 +1,7 @@
 //! Proposes a connection's commands, each once it has its turn and room in the log's queue.
 
 use quorate_protocol::OpCode;
-use quorate_state::internal::Action;
+use quorate_state::Action;
 
 use super::super::core::Received;
 use super::Connection;

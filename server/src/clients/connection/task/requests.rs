@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::handshake::{ConnectRequest, ConnectResponse};
 use quorate_protocol::{ErrorCode, Password, SessionId, request};
-use quorate_state::internal::Action;
+use quorate_state::Action;
 use tokio::time::Instant;
 
 use super::super::attempts;
@@ -18,9 +18,9 @@ use crate::admin::four_letter::{self, Word};
 use crate::admin::visitor::Visitor;
 use crate::clients::dispatch::Route;
 use crate::clients::entry_points::entry_point;
-use crate::consensus::membership::change::Requester;
-use crate::consensus::membership::client_reconfig::PendingReconfig;
-use crate::consensus::membership::plan::ReconfigRequest;
+use crate::membership::change::Requester;
+use crate::membership::client_reconfig::PendingReconfig;
+use crate::membership::plan::ReconfigRequest;
 use crate::raft::read_index::ReadIndexWaiter;
 use crate::replica::outbox::{
     Disconnect, LocalReply, LocalRequest, PendingReply, QUEUE_KEPT, ReplyHandle,

@@ -78,6 +78,7 @@ fn dependent_write() -> (Scene, Zxid) {
         session,
         identities: Arc::new([]),
         write: Write::Multi(ops),
+        advances_enabled: false,
     };
     maker.command(1, write(vec![set("/other", 5_000)]));
     maker.snapshot();

@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_etcd::wire::{Event, WatchCreateRequest, WatchResponse};
-use quorate_state::State;
-use quorate_state::kv;
+use quorate_state::{State, kv};
 
 use super::model::{Ask, Contents, Store, Told, within};
 use crate::trace::Trace;

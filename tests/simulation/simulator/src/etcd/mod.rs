@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_etcd::client::Client;
-use quorate_server::network::Network;
+use quorate_server::system::network::Network;
 use quorate_workload::{Dice, Servers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use quorate_server::consensus::vitals::Diagnosis;
+use quorate_server::health::diagnosis::Diagnosis;
 use tokio::time::{sleep, timeout};
 
 use super::{Run, overwrite};
@@ -216,7 +216,7 @@ impl Run {
         let leader = next_leader(&self.ensemble, None, self.plan.recovery_limit()).await;
         let server = leader.and_then(|id| Some((id, self.ensemble.server(id)?)));
         let (leader, server) = server.ok_or("no leader")?;
-        Ok((leader, server.services().consensus.diagnosis()))
+        Ok((leader, server.node().health.diagnosis()))
     }
 
     /// Waits for a write at each server except `failed`.
@@ -299,7 +299,7 @@ impl Run {
                     .ensemble
                     .server(leader)
                     .ok_or("the leader has exited")?;
-                let transfer = server.services().consensus.hand_over(Some(follower));
+                let transfer = server.node().leadership.hand_over(Some(follower));
                 let transferred = self
                     .bounds
                     .within(self.plan.recovery_limit(), "a transfer", transfer)
@@ -382,7 +382,7 @@ impl Run {
             let servers = run.ensemble.running().into_iter();
             let servers = servers.filter_map(|id| run.ensemble.server(id));
             servers
-                .map(|it| it.services().metrics.snapshots_sent.load(Relaxed))
+                .map(|it| it.node().metrics.snapshots_sent.load(Relaxed))
                 .sum()
         };
         let before = sent(self);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_checker::history::{CreateKind, Request};
 use quorate_protocol::{AclEntry, Perms};
-use quorate_server::network::Network;
+use quorate_server::system::network::Network;
 use quorate_workload::{Connected, Dice, Manners, Raw, Recorder, Servers};
 use tokio::sync::watch;
 

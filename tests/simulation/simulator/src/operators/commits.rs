@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_server::Server;
-use quorate_server::consensus::Role;
+use quorate_server::raft::Role;
 use quorate_server::storage::log::EntryId;
 
 /// What has been observed of each ensemble, by its id.
@@ -33,7 +33,7 @@ impl Commits {
     ///
     /// The property that the server violates.
     pub fn observe(&mut self, id: u8, server: &Server) -> Result<(), String> {
-        let (consensus, log) = (&server.services().consensus, &server.services().log);
+        let (consensus, log) = (&server.node().consensus, &server.node().log);
         let ensemble = self.0.entry(consensus.ensemble_id()).or_default();
         let (state, term) = (log.state(), consensus.term());
         if let Some(entry) = state.committed {

@@ -11,15 +11,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_server::Server;
-use quorate_server::admin::four_letter::{Word, answer};
+use quorate_server::admin::four_letter::{Word, respond};
+use quorate_server::admin::visitor::Visitor;
 use quorate_server::backup::{self, Archive, Sessions};
-use quorate_server::clock::Clock;
+use quorate_server::bootstrap::files as founding;
+use quorate_server::bootstrap::files::Terms;
 use quorate_server::config::FullConfig;
-use quorate_server::founding::{self, Terms};
-use quorate_server::offline::Folders;
+use quorate_server::repair::offline::Folders;
 use quorate_server::storage::file::Disk;
 use quorate_server::storage::log::LogOptions;
 use quorate_server::storage::{DataDir, StorageError};
+use quorate_server::system::clock::Clock;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
@@ -212,7 +214,8 @@ impl Machine {
 
     /// Updates `health` with the `srvr` command, as an operator would.
     pub fn probe(&mut self) {
-        let status = |server: Arc<Server>| answer(server.services(), Word::Srvr, None);
+        let status =
+            |server: Arc<Server>| respond(server.node(), &Visitor::default(), Word::Srvr, None);
         let said = self.server().and_then(status);
         let serves = said.is_some_and(|said| said.contains("Mode: "));
         if serves != self.health.serves {
@@ -227,7 +230,7 @@ impl Machine {
 
     /// The id of the ensemble that its server belongs to.
     pub fn ensemble(&self) -> Option<u64> {
-        Some(self.server()?.services().consensus.ensemble_id())
+        Some(self.server()?.node().consensus.ensemble_id())
     }
 
     /// Whether its disk holds a snapshot file that is still being written.

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_server::consensus::Role;
-use quorate_server::network::Network;
+use quorate_server::raft::Role;
+use quorate_server::system::network::Network;
 use quorate_workload::{Dice, Recorder, Servers};
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};

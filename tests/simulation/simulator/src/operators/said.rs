@@ -8,7 +8,7 @@ use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_server::tasks::seed_of_this_host;
+use quorate_server::system::tasks::seed_of_this_host;
 use tokio::time::Instant;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;

@@ -226,7 +226,7 @@ impl Operator {
         let catching_up = || {
             self.present().copied().filter(|it| {
                 let server = self.machines[*it].server();
-                server.is_some_and(|server| !server.services().consensus.is_settled())
+                server.is_some_and(|server| !server.node().readiness.is_settled())
             })
         };
         // A server that is to vote, and that does or does not in the leader's newest membership.
@@ -239,10 +239,10 @@ impl Operator {
         };
         match trigger.moment {
             Moment::LogReplay => catching_up().find(|it| {
-                let committed = server.services().log.state().committed.map(|it| it.index);
+                let committed = server.node().log.state().committed.map(|it| it.index);
                 self.machines[*it].server().is_some_and(|own| {
-                    let last = own.services().log.state().last.map(|it| it.index);
-                    let received = own.services().metrics.entries_from_leader.load(Relaxed);
+                    let last = own.node().log.state().last.map(|it| it.index);
+                    let received = own.node().metrics.entries_from_leader.load(Relaxed);
                     received > 0 && last.is_some() && last < committed
                 })
             }),
@@ -320,6 +320,6 @@ impl Operator {
 
 /// The servers in a server's newest membership, and whether each votes.
 pub(super) fn members_of(server: &Server) -> Vec<(u64, bool)> {
-    let listed = server.services().consensus.members().listed();
+    let listed = server.node().membership.listed();
     listed.iter().map(|it| (it.server, it.votes)).collect()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_client::Host;
 use quorate_client::environment::{Connection, Connector, Pending};
-use quorate_server::network::Network;
+use quorate_server::system::network::Network;
 
 /// A network, seen from one of its nodes.
 #[derive(Debug)]

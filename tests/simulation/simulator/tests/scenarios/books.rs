@@ -43,6 +43,7 @@ impl Program {
                     session: SessionId::new(1).expect("it is not 0"),
                     identities: Vec::new().into(),
                     write: Write::Create(create),
+                    advances_enabled: false,
                 },
             };
             self.state.skip(Zxid(zxid));

@@ -118,7 +118,7 @@ fn a_new_ensemble_has_its_features_although_a_member_has_never_started() {
         sleep(NOTICE_MAX).await;
         assert!(offers_advances(&ensemble, 1).await && offers_advances(&ensemble, 2).await);
         let blamed = |ensemble: &Ensemble| {
-            let diagnosis = ensemble.server(1).unwrap().services().consensus.diagnosis();
+            let diagnosis = ensemble.server(1).unwrap().node().health.diagnosis();
             Vec::from_iter(
                 diagnosis
                     .findings

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_checker::history::{CreateKind, Data, Request};
-use quorate_server::consensus::vitals::Culprit;
+use quorate_server::health::diagnosis::Culprit;
 use quorate_sim::calm::{self, next_leader};
 use quorate_sim::ensemble::{Ensemble, node};
 use quorate_sim::gray::session_at;
@@ -80,7 +80,7 @@ async fn resume(client: &mut Raw, server: u64) {
 
 fn admits_clients(ensemble: &Ensemble, id: u64) -> bool {
     let server = ensemble.server(id);
-    server.is_some_and(|server| server.services().admission().is_ok())
+    server.is_some_and(|server| server.node().admission().is_ok())
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn a_preferred_server_does_not_lead_while_its_links_drop_large_packets() {
                     None
                 );
                 let server = ensemble.server(leader).unwrap();
-                let findings = server.services().consensus.diagnosis().findings;
+                let findings = server.node().health.diagnosis().findings;
                 let blamed = findings
                     .into_iter()
                     .map(|it| (it.culprit, it.servers, it.is_fault));
@@ -503,9 +503,9 @@ fn a_transfer_on_slow_disks_takes_one_election_while_all_servers_write() {
             for round in 0..6 {
                 sleep(seconds(8) + Duration::from_millis(200) * round).await;
                 let (server, to) = (ensemble.server(leader).unwrap(), leader % 3 + 1);
-                let consensus = &server.services().consensus;
+                let (consensus, leadership) = (&server.node().consensus, &server.node().leadership);
                 let term = consensus.term();
-                assert_eq!(consensus.hand_over(Some(to)).await, Ok(to));
+                assert_eq!(leadership.hand_over(Some(to)).await, Ok(to));
                 assert_eq!(consensus.term(), term + 1, "round {round}");
                 leader = to;
             }
@@ -531,7 +531,7 @@ fn a_transfer_succeeds_on_slow_disks_whichever_server_requests_it() {
                     sleep(seconds(8)).await;
                     let (asked, to) = ((leader - 1 + offset) % 3 + 1, leader % 3 + 1);
                     let server = ensemble.server(asked).unwrap();
-                    let outcome = server.services().consensus.hand_over(Some(to)).await;
+                    let outcome = server.node().leadership.hand_over(Some(to)).await;
                     assert_eq!(outcome, Ok(to), "{sync_ms} ms, at server {asked}");
                     leader = to;
                 }

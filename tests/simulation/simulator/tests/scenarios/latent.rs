@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_checker::history::{Data, Request};
-use quorate_server::consensus::vitals::Culprit;
+use quorate_server::health::diagnosis::Culprit;
 use quorate_sim::calm::{self, next_leader};
 use quorate_sim::ensemble::{Ensemble, node};
 use quorate_sim::gray::{
@@ -67,7 +67,7 @@ fn every_server_forwards_writes_without_new_connections_after_an_election_of_sev
         async |mut ensemble, leader| {
             let network = ensemble.network.clone();
             let term =
-                |ensemble: &Ensemble, id| ensemble.server(id).unwrap().services().consensus.term();
+                |ensemble: &Ensemble, id| ensemble.server(id).unwrap().node().consensus.term();
             let before = term(&ensemble, leader);
             for id in ensemble.ids() {
                 network.block_new(&ways_of(&ensemble, id));
@@ -157,7 +157,7 @@ fn a_link_between_followers_that_drops_large_packets_is_found_while_large_entrie
             client.answer_to(write.unwrap(), seconds(10)).await.unwrap();
         }
         let server = ensemble.server(leader).unwrap();
-        let findings = server.services().consensus.diagnosis().findings;
+        let findings = server.node().health.diagnosis().findings;
         let names_both = |servers: &[u64]| servers.contains(&one) && servers.contains(&other);
         assert!(
             findings.iter().any(|it| names_both(&it.servers)),
@@ -248,12 +248,7 @@ fn diagnose_outbound_only(has_lost_its_data: bool) {
         let mut inbound = ways_of(&ensemble, member);
         inbound.retain(|(_, to)| *to == node(member));
         let blamed = |ensemble: &Ensemble| {
-            let findings = ensemble
-                .server(leader)?
-                .services()
-                .consensus
-                .diagnosis()
-                .findings;
+            let findings = ensemble.server(leader)?.node().health.diagnosis().findings;
             Some(Vec::from_iter(findings.into_iter().map(|it| it.culprit)))
         };
         ensemble.kill(member);
@@ -289,10 +284,7 @@ fn a_leader_that_cannot_reconnect_resumes_when_its_followers_disks_and_its_links
             );
             for id in ensemble.ids() {
                 let server = ensemble.server(id).unwrap();
-                assert!(
-                    server.services().consensus.commit_stall().is_some(),
-                    "server {id}"
-                );
+                assert!(server.node().health.commit_stall().is_some(), "server {id}");
             }
         };
         // This entry blocks the leader's connections for entries.
@@ -324,7 +316,7 @@ fn a_leader_that_cannot_reconnect_resumes_when_its_followers_disks_and_its_links
         sleep(seconds(1)).await;
         let server = ensemble.server(leader).unwrap();
         assert_eq!(ensemble.leaders(), [leader]);
-        assert_eq!(server.services().consensus.commit_stall(), None);
+        assert_eq!(server.node().health.commit_stall(), None);
     });
 }
 
@@ -371,7 +363,7 @@ fn followers_forward_writes_to_a_leader_that_returns_without_new_connections() {
         sleep(seconds(10)).await;
         for (from, to) in [(first, second), (second, first)] {
             let server = ensemble.server(from).unwrap();
-            let transfer = server.services().consensus.hand_over(Some(to));
+            let transfer = server.node().leadership.hand_over(Some(to));
             transfer.await.expect("the target takes over");
             assert_all_accept_writes(&ensemble).await;
         }
@@ -417,7 +409,7 @@ fn a_leader_stays_and_is_ready_while_a_large_write_crosses_equally_thin_links() 
         for id in ensemble.ids() {
             ensemble.network.set_faults(&ways_of(&ensemble, id), thin);
         }
-        let term = || ensemble.server(leader).unwrap().services().consensus.term();
+        let term = || ensemble.server(leader).unwrap().node().consensus.term();
         let (before, begun) = (term(), Instant::now());
         let write = Request::SetData {
             path: "/".into(),
@@ -426,7 +418,7 @@ fn a_leader_stays_and_is_ready_while_a_large_write_crosses_equally_thin_links() 
         };
         let stalls = async {
             let server = ensemble.server(leader).unwrap();
-            while server.services().consensus.commit_stall().is_none() {
+            while server.node().health.commit_stall().is_none() {
                 sleep(Duration::from_millis(100)).await;
             }
         };
@@ -453,7 +445,7 @@ fn a_failed_transfer_to_a_distant_server_costs_about_one_of_its_round_trips() {
             let mut client = session_at(&network, leader).await;
             let server = ensemble.server(leader).unwrap();
             // The leader first checks that the target responds, which takes a round trip.
-            let transfer = server.services().consensus.hand_over(Some(target));
+            let transfer = server.node().leadership.hand_over(Some(target));
             let write = async {
                 sleep(Duration::from_millis(fails_after_ms)).await;
                 ensemble.freeze(target);
@@ -487,7 +479,7 @@ fn a_requested_transfer_reaches_the_only_server_with_a_slow_disk() {
         let target = leader % 3 + 1;
         slow_down_disk(&ensemble, leader, target, 1_600).await;
         let server = ensemble.server(leader).unwrap();
-        let transfer = server.services().consensus.hand_over(Some(target));
+        let transfer = server.node().leadership.hand_over(Some(target));
         transfer.await.expect("the target takes over");
     });
 }
@@ -499,7 +491,7 @@ fn a_failed_transfer_to_a_server_with_a_slow_disk_stops_writes_for_a_limited_tim
             let target = leader % 3 + 1;
             slow_down_disk(&ensemble, leader, target, sync_ms).await;
             let server = ensemble.server(leader).unwrap();
-            let transfer = server.services().consensus.hand_over(Some(target));
+            let transfer = server.node().leadership.hand_over(Some(target));
             let write = async {
                 sleep(Duration::from_millis(100)).await;
                 ensemble.freeze(target);

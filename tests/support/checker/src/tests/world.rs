@@ -442,6 +442,7 @@ fn action_of(wire: Wire, session: SessionId, identities: &Arc<[Id]>) -> Action {
         session,
         identities: Arc::clone(identities),
         write,
+        advances_enabled: false,
     }
 }
 

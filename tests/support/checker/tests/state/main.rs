@@ -395,6 +395,7 @@ fn action(session: SessionId, i: usize, write: Write) -> Action {
         session,
         identities: identities(i),
         write,
+        advances_enabled: false,
     }
 }
 

@@ -1,11 +1,11 @@
-//! The internal codec reads and writes the same bytes as the derived serialization of the frozen `Action`, which is what
-//! earlier releases use.
+//! The hand-written command codec reads and writes the same bytes as the derived serialization of `Action`, which stored logs
+//! were written with.
 
 use bytes::Bytes;
 use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{Id, Password, SessionId, Zxid};
 use quorate_state::kv::{self, Caller, Import, Request, Step};
-use quorate_state::{Action, Command, Numbers, Origin, Rules, Write, internal};
+use quorate_state::{Action, Command, Numbers, Origin, Rules, Write};
 
 /// The length of the version and the time.
 const HEADER_BYTES: usize = 9;
@@ -27,6 +27,7 @@ fn samples() -> Vec<(u8, Action)> {
         session,
         identities: identities.into(),
         write,
+        advances_enabled: false,
     };
     let marker = |id| Id::new("advance", id);
     let user = || Id::new("ip", "::1");
@@ -89,21 +90,18 @@ fn derived_encoding(version: u8, action: &Action) -> Vec<u8> {
 }
 
 #[test]
-fn every_released_action_keeps_its_bytes_and_its_version() {
+fn every_action_keeps_its_bytes_and_its_version() {
     for (version, action) in samples() {
         let stored = Bytes::from(derived_encoding(version, &action));
-        let decoded = internal::Command::decode(&stored).unwrap();
-        let is_compaction = matches!(decoded.action, internal::Action::CompactImport(_));
+        let decoded = Command::decode(&stored).unwrap();
+        let is_compaction = matches!(decoded.action, Action::CompactImport(_));
         assert_eq!(is_compaction, version == 4, "{action:?}");
         assert_eq!(decoded.encode(0).unwrap(), stored, "{action:?}");
-        let released = command(action);
-        assert_eq!(internal::Command::from(released.clone()), decoded);
-        assert_eq!(Command::try_from(decoded).unwrap(), released);
     }
 }
 
 #[test]
-fn damaged_commands_decode_as_in_earlier_releases() {
+fn damaged_commands_decode_like_the_derived_codec() {
     let check = |stored: &[u8]| {
         let derived = rmp_serde::from_slice::<(Origin, Rules, Action)>(&stored[HEADER_BYTES..]);
         let expected = derived.ok().map(|(origin, rules, action)| Command {
@@ -111,12 +109,10 @@ fn damaged_commands_decode_as_in_earlier_releases() {
             rules,
             ..command(action)
         });
-        let decoded = internal::Command::decode(stored).ok();
-        assert_eq!(
-            decoded,
-            expected.map(internal::Command::from),
-            "{stored:x?}"
-        );
+        let decoded = Command::decode(stored).ok();
+        // Decoding also recognizes the older forms of newer actions, so compare what follows the version.
+        let body = |command: Command| command.encode(0).unwrap().slice(1..);
+        assert_eq!(decoded.map(body), expected.map(body), "{stored:x?}");
     };
     for (version, action) in samples() {
         let stored = derived_encoding(version, &action);
