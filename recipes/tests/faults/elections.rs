@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::every_request::{Playing, at_every_request, polled};
-use crate::setup::{connect, connect_for, soon, start, until};
+use crate::setup::{SOON, connect, connect_for, soon, start, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_passes_from_one_to_the_next_wherever_a_connection_breaks() {
@@ -313,4 +313,32 @@ async fn a_term_costs_seven_requests_and_nine_where_it_was_waited_for() {
     leads.resign().await.unwrap();
     let (total, each) = asked.total();
     assert!(total <= 9 * TERMS, "{total}: {each}");
+}
+
+#[tokio::test]
+async fn campaign_at_most_names_the_leader_on_timeout_and_wins_a_vacant_election() {
+    let (server, client) = start().await;
+    let first = Election::new(&client, "/election").identity("a");
+    let second = Election::new(&connect(&server).await, "/election").identity("b");
+    let leadership = first.campaign("").await.unwrap();
+    let refused = second.campaign_at_most(Duration::from_millis(50), "").await;
+    assert!(
+        matches!(&refused, Err(Error::HeldByAnother { holder, .. }) if holder == "a"),
+        "{refused:?}"
+    );
+    leadership.resign().await.unwrap();
+    assert!(second.campaign_at_most(SOON, "").await.unwrap().is_held());
+}
+
+#[tokio::test]
+async fn the_stop_signal_cancels_the_cancellation_token_while_the_term_is_still_held() {
+    let (_server, client) = start().await;
+    let election = Election::new(&client, "/election");
+    let leadership = election.campaign("").await.unwrap();
+    let term = leadership.term();
+    let token = term.cancellation_token();
+    assert!(term.is_good() && !token.is_cancelled());
+    assert!(election.request_step_down("deploy").await.unwrap());
+    soon("the stop signal", token.cancelled()).await;
+    assert!(term.is_held() && !term.is_good());
 }
