@@ -235,17 +235,6 @@ pub mod internal {
     pub use crate::job::periods::Period;
 }
 
-// An example now, still exported for programs that use it. Its own tests do not need the warning.
-#[cfg_attr(
-    not(test),
-    deprecated(note = "copy it from the example `ring_election`; `Election` elects a leader")
-)]
-#[path = "../examples/ring_election/ring.rs"]
-mod ring;
-#[doc(hidden)]
-#[cfg_attr(not(test), expect(deprecated, reason = "whoever uses it is warned"))]
-pub use ring::{Ring, RingMessage};
-
 /// The code in these pages is compiled.
 #[cfg(doctest)]
 mod pages {

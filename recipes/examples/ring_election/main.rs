@@ -11,7 +11,6 @@
 //! **not the way** to elect a leader when there is such a service to ask.
 #![expect(clippy::print_stdout, reason = "it is there to be read")]
 
-#[expect(unreachable_pub, reason = "the library still exports it")]
 mod ring;
 
 use std::error::Error;

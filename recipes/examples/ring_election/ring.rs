@@ -31,24 +31,8 @@
 /// that is what the election recipe of this crate does.
 ///
 /// The example `ring_election` sends the messages through znodes, and counts them.
-///
-/// ```
-/// use quorate_recipes::{Ring, RingMessage};
-///
-/// // Two processes, of which each is the other's next.
-/// let (mut one, mut two) = (Ring::new(1), Ring::new(2));
-/// let from_one = one.start().expect("it takes part for the first time");
-/// // A larger id takes the place of the smaller one...
-/// let from_two = two.receive(from_one).expect("its own id");
-/// assert_eq!(from_two, RingMessage::Election(2));
-/// // ... and comes back to where it is from.
-/// let from_one = one.receive(from_two).expect("passed on");
-/// let elected = two.receive(from_one).expect("the announcement");
-/// assert_eq!(elected, RingMessage::Elected(2));
-/// assert_eq!(two.leader(), Some(&2));
-/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ring<I> {
+pub(crate) struct Ring<I> {
     id: I,
     /// Whether an id as large as ours, or larger, is on its way from here.
     takes_part: bool,
@@ -57,7 +41,7 @@ pub struct Ring<I> {
 
 /// A message from a process on a ring to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RingMessage<I> {
+pub(crate) enum RingMessage<I> {
     /// A candidate, on its way around.
     Election(I),
     /// The leader, as it announces itself.
@@ -66,7 +50,7 @@ pub enum RingMessage<I> {
 
 impl<I: Ord + Clone> Ring<I> {
     /// A process with an id that no other has.
-    pub fn new(id: I) -> Self {
+    pub(crate) fn new(id: I) -> Self {
         Self {
             id,
             takes_part: false,
@@ -75,13 +59,13 @@ impl<I: Ord + Clone> Ring<I> {
     }
 
     /// Who was elected last, as far as it was told.
-    pub fn leader(&self) -> Option<&I> {
+    pub(crate) fn leader(&self) -> Option<&I> {
         self.leader.as_ref()
     }
 
     /// Wants an election: what to send to the next. `None` if one is under way.
     #[must_use = "it is to be sent"]
-    pub fn start(&mut self) -> Option<RingMessage<I>> {
+    pub(crate) fn start(&mut self) -> Option<RingMessage<I>> {
         if self.takes_part {
             return None;
         }
@@ -91,7 +75,7 @@ impl<I: Ord + Clone> Ring<I> {
 
     /// Takes a message from the one before: what to send to the next, if anything.
     #[must_use = "it is to be sent"]
-    pub fn receive(&mut self, message: RingMessage<I>) -> Option<RingMessage<I>> {
+    pub(crate) fn receive(&mut self, message: RingMessage<I>) -> Option<RingMessage<I>> {
         match message {
             RingMessage::Election(id) if id > self.id => {
                 self.takes_part = true;
