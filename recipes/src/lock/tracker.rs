@@ -110,10 +110,10 @@ impl Tracker {
         }
     }
 
-    /// Removes a part and records its outcome. Returns true if that was a cancellation.
-    pub(crate) fn end(&mut self, id: PartId, ending: Ending, at: &Moment) -> bool {
+    /// Removes a part and records its outcome.
+    pub(crate) fn end(&mut self, id: PartId, ending: Ending, at: &Moment) {
         let Some(Part { kind, .. }) = self.parts.remove(&id).filter(|_| !self.is_settled) else {
-            return false;
+            return;
         };
         // The work sees that its own wait or step has ended early, and decides what that means.
         let is_unobserved = matches!(kind, Kind::Task | Kind::Thread);
@@ -122,11 +122,9 @@ impl Tracker {
         let earlier = self.incomplete.take();
         self.incomplete = at.loss.clone().or(earlier).or(interruption.cloned());
         self.has_panicked |= self.has_returned && is_unobserved && ending == Ending::Panicked;
-        let is_cancelled = matches!(kind, Kind::Step | Kind::Task) && ending != Ending::Returned;
-        if is_cancelled {
+        if matches!(kind, Kind::Step | Kind::Task) && ending != Ending::Returned {
             self.cancelled_at = Some(at.now);
         }
-        is_cancelled
     }
 
     /// Returns the suspended futures that end at their next poll, given that the stop signal has come.
@@ -241,7 +239,8 @@ mod tests {
         assert_eq!(tracker.due(true, Some(poller)), [task]);
         assert_eq!(tracker.running_since(), None);
 
-        assert!(tracker.end(task, Ending::Interrupted, &moment(Some(STALLED))));
+        tracker.end(task, Ending::Interrupted, &moment(Some(STALLED)));
+        assert!(tracker.cancelled_at().is_some());
         assert!(!tracker.enter(task, poller, running));
         assert!(!tracker.has_parts_except(&[step, thread]));
     }
@@ -251,7 +250,7 @@ mod tests {
         let mut tracker = Tracker::default();
         tracker.settle();
         let late = tracker.add(Kind::Task);
-        assert!(!tracker.end(late, Ending::Interrupted, &moment(Some(STALLED))));
+        tracker.end(late, Ending::Interrupted, &moment(Some(STALLED)));
         assert_eq!((tracker.incomplete(), tracker.cancelled_at()), (None, None));
     }
 }

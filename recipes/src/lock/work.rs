@@ -5,7 +5,6 @@
 //! has ended is *abandoned*: it counts as dropped, and its work is never polled again.
 
 use std::pin::pin;
-use std::sync::Once;
 use std::task::Poll;
 use std::thread;
 
@@ -16,7 +15,6 @@ use tracing::Instrument;
 use crate::lock::lease::Lease;
 use crate::lock::multi_lock::first_of;
 use crate::lock::nesting;
-use crate::lock::options::Overrun;
 use crate::lock::tracker::{Ending, Kind, PartId, Poller, Running};
 
 /// One part of the work. It keeps its locks taken until it is dropped.
@@ -243,20 +241,6 @@ impl Lease {
                 "not waiting for a future that its owner has stopped polling; drop pinned `run`, `until_stopping` and \
                  `idle` futures before closing the client"
             );
-        }
-    }
-
-    /// Tells programs written for release 0.3.0, once per process, that `Overrun::Abort` alone ignores cancelled work.
-    pub(crate) fn on_cancelled(&self) {
-        static WARNING: Once = Once::new();
-        if self.overrun() == Overrun::Abort && self.cancelled_work_hold().is_none() {
-            WARNING.call_once(|| {
-                tracing::warn!(
-                    path = self.path(),
-                    "work was dropped at an await and counts as ended; if it can leave an untracked thread or request \
-                     running, use Lease::spawn_blocking or set protect_cancelled_work"
-                );
-            });
         }
     }
 }

@@ -27,7 +27,6 @@ use super::{LIMIT, until};
 
 const TEST: &str = "holders::released::released_programs_exit_with_0_and_hand_over_without_a_timer";
 const PROGRAM_VARIABLE: &str = "QUORATE_TEST_PROGRAM";
-const OPTION: &str = "protect_cancelled_work";
 
 const LONG: Duration = Duration::from_secs(3600);
 /// The watchdog acts half of this after the end of a lease.
@@ -322,13 +321,6 @@ async fn check(program: Program, client: Client) {
     let status = until(|| process.exit_status()).await;
     let log = std::fs::read_to_string(file("log")).unwrap();
     assert!(status.success(), "{path}: {status}: {log}");
-    // Users of 0.3.0 learn once that dropped work no longer aborts.
-    let drops_work = !matches!(
-        form,
-        Form::IdleLeaderLoop | Form::Blocking | Form::BackgroundCloseOfGuard
-    );
-    let warnings = usize::from(program.aborts && drops_work);
-    assert_eq!(log.matches(OPTION).count(), warnings, "{path}: {log}");
 }
 
 #[test]

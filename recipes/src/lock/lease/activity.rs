@@ -98,14 +98,10 @@ impl Lease {
         let loss = loss.or((!is_alive).then_some(StopReason::SessionOver));
         let (at, mut tracker) = (Moment { now, over, loss }, self.tracker());
         let ids = select(&tracker);
-        let cancelled = ids
-            .iter()
-            .filter(|id| tracker.end(**id, ending, &at))
-            .count();
-        drop(tracker);
-        if cancelled > 0 {
-            self.on_cancelled();
+        for id in &ids {
+            tracker.end(*id, ending, &at);
         }
+        drop(tracker);
         self.inner.part_ended.notify_waiters();
         ids.len()
     }
