@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::Lease;
-
 /// The lock's path and the holder's identity, by the path of the holder's znode.
 static HELD: Mutex<BTreeMap<String, (String, String)>> = Mutex::new(BTreeMap::new());
 
@@ -16,10 +14,10 @@ static HELD: Mutex<BTreeMap<String, (String, String)>> = Mutex::new(BTreeMap::ne
 pub(crate) struct Entry(String);
 
 impl Entry {
-    pub(crate) fn of(lease: &Lease) -> Self {
-        let whose = (lease.path().to_owned(), lease.identity().to_owned());
-        HELD.lock().insert(lease.node().to_owned(), whose);
-        Self(lease.node().to_owned())
+    pub(crate) fn new(node: &str, path: &str, identity: &str) -> Self {
+        let whose = (path.to_owned(), identity.to_owned());
+        HELD.lock().insert(node.to_owned(), whose);
+        Self(node.to_owned())
     }
 }
 

@@ -278,7 +278,7 @@ impl Election {
         };
         drop(standing);
         self.health.leads(guard.lease());
-        Ok(Leadership::new(self, guard))
+        Ok(Leadership::new(guard, &self.options, self.prefer_after))
     }
 
     /// Returns how long this candidate would be penalized if it joined now.

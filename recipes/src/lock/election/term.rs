@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use quorate_client::{LeaseInstant, Transaction};
 
-use super::Election;
+use super::{transfer, transfer_task};
 use crate::lock::contenders::Contenders;
 use crate::lock::lease::{FencingToken, Lease, StopReason};
+use crate::lock::options::Options;
+use crate::lock::record::{Record, wall_time};
 use crate::{Error, Guard};
 
 /// A guard for leadership, held until it is resigned, dropped or lost. Returned by
-/// [`Election::campaign`].
+/// [`Election::campaign`](crate::Election::campaign).
 #[must_use = "dropping it resigns leadership immediately"]
 #[derive(Debug)]
 pub struct Leadership {
@@ -56,12 +58,12 @@ impl AsRef<Lease> for Leadership {
 }
 
 impl Leadership {
-    pub(super) fn new(election: &Election, guard: Guard) -> Self {
+    pub(super) fn new(guard: Guard, options: &Options, prefer_after: Duration) -> Self {
         let term = Term {
             lease: guard.lease().clone(),
-            line: election.options.line.clone(),
+            line: options.line.clone(),
         };
-        super::transfer_task::start(&term, election.prefer_after, election.options.rank);
+        transfer_task::start(&term, prefer_after, options.rank);
         Self { guard, term }
     }
 
@@ -193,11 +195,10 @@ impl Term {
     pub async fn proclaim(&self, value: impl Into<String>) -> Result<(), Error> {
         let value = Some(value.into());
         let name = self.name().to_owned();
-        let is_done =
-            |record: &crate::lock::record::Record| record.node == name && record.value == value;
-        let change = |record: &mut crate::lock::record::Record| {
+        let is_done = |record: &Record| record.node == name && record.value == value;
+        let change = |record: &mut Record| {
             record.value.clone_from(&value);
-            record.renew_time = Some(crate::lock::record::wall_time(&self.line.client));
+            record.renew_time = Some(wall_time(&self.line.client));
         };
         self.line
             .write_record(self.lease.node(), is_done, change)
@@ -205,8 +206,8 @@ impl Term {
         Ok(())
     }
 
-    /// Signals the work to stop; leadership is released once it has. [`Election::run`] then waits
-    /// for `hold_off` before campaigning again.
+    /// Signals the work to stop; leadership is released once it has. [`Election::run`](crate::Election::run)
+    /// then waits for `hold_off` before campaigning again.
     pub fn step_down(&self, hold_off: Duration) {
         self.lease.set_hold_off(hold_off);
         self.lease.stop(StopReason::Released);
@@ -228,7 +229,7 @@ impl Term {
     /// - [`Error::Displaced`]: this candidate no longer leads.
     /// - Client errors: the leader continues.
     pub async fn transfer_to(&self, candidate: &str) -> Result<(), Error> {
-        super::transfer::hand_over(&self.line, &self.lease, candidate, None).await
+        transfer::hand_over(&self.line, &self.lease, candidate, None).await
     }
 
     pub(super) fn line(&self) -> &Contenders {

@@ -181,7 +181,7 @@ impl Guard {
         task.spawn(requests, next);
         Ok(Self {
             is_term: options.line.kind == Kind::Election,
-            _held_here: held_here::Entry::of(&lease),
+            _held_here: held_here::Entry::new(lease.node(), lease.path(), lease.identity()),
             lease,
             orders,
         })
