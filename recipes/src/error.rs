@@ -6,8 +6,8 @@ use quorate_client::internal::shell_word;
 use quorate_client::{Outcome, Reason, SessionId};
 
 use crate::lock::held_here;
-use crate::lock::lease::StopReason;
-use crate::lock::timing::TimingError;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::rules::timing::TimingError;
 use crate::shared::directory::{Kind, RECORD_OR_EMPTY};
 
 /// Why a recipe failed.

@@ -5,10 +5,10 @@
 //! the same name; and an order is an order.
 
 use crate::barrier::two_phase_commit;
-use crate::lock::naming::{Child, Parsed};
-use crate::lock::record::Record;
-use crate::lock::revocation;
+use crate::lock::layout::naming::{Child, Parsed};
+use crate::lock::layout::record::Record;
 use crate::lock::semaphore;
+use crate::lock::wait_queue::revocation;
 use crate::membership::registry;
 use crate::queue::item_name::{self, Style};
 use crate::shared::directory::{self, Kind};

@@ -187,25 +187,28 @@ pub use job::periods::Every;
 pub use job::run::JobRun;
 pub use job::status::{JobState, JobStatus, PeriodDone};
 pub use lock::acquire::Acquire;
-pub use lock::cause::{Cause, report_killed};
-#[doc(hidden)]
-pub use lock::companion::delete_holder;
 pub use lock::election;
 pub use lock::election::{Election, HealthState, Leadership, Term};
-pub use lock::guard::Guard;
-pub use lock::lease::{FencingToken, HeldBy, Lease, StopReason};
+pub use lock::guard::handle::Guard;
+pub use lock::layout::cause::{Cause, report_killed};
+#[doc(hidden)]
+pub use lock::layout::companion::delete_holder;
+pub use lock::layout::naming::Naming;
+pub use lock::layout::stop_reason::StopReason;
+pub use lock::layout::token::FencingToken;
+pub use lock::lease::api::HeldBy;
+pub use lock::lease::handle::Lease;
 pub use lock::metrics::Metrics;
 #[cfg(feature = "metrics")]
-pub use lock::metrics::MetricsEmitter;
+pub use lock::metrics_emitter::MetricsEmitter;
 pub use lock::multi_lock::{AcquireAll, MultiGuard, MultiLease, MultiLock};
 pub use lock::mutex::Mutex;
-pub use lock::naming::Naming;
 pub use lock::options::{OnSessionLoss, Overrun};
 pub use lock::read_write_lock::ReadWriteLock;
-pub use lock::revocation::revoke_holder;
+pub use lock::rules::timing::{Timing, TimingError};
 pub use lock::semaphore::Semaphore;
-pub use lock::timing::{Timing, TimingError};
-pub use lock::view::{Contender, Holder};
+pub use lock::wait_queue::revocation::revoke_holder;
+pub use lock::wait_queue::view::{Contender, Holder};
 pub use membership::group::{Group, GroupChange, GroupChanges, Join, Member, Membership};
 pub use membership::partitioner::{
     Assignment, Partition, Partitioner, PartitionerState, Partitions, View, balanced,

@@ -10,8 +10,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::job::status::JobStatus;
-use crate::lock::lease::StopReason;
-use crate::lock::release::check_work;
+use crate::lock::guard::release::check_work;
+use crate::lock::layout::stop_reason::StopReason;
 use crate::shared::retry::Retry;
 use crate::shared::waiting;
 use crate::{Cause, Error, FencingToken, Lease};

@@ -9,24 +9,25 @@ use quorate_client::internal::LockUse;
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
-use crate::lock::contenders::{Contenders, Place, Position, Rule, after_loss};
-use crate::lock::election::Rank;
-use crate::lock::fast_path::FirstLook;
-use crate::lock::guard::{Grant, Guard};
+use crate::Error;
+use crate::lock::guard::handle::{Grant, Guard};
 use crate::lock::held_here;
+use crate::lock::layout::naming::{Naming, Role};
+use crate::lock::layout::rank::Rank;
+use crate::lock::lease::handle::Lease;
+use crate::lock::lease::nesting;
 use crate::lock::methods::wait_limits;
-use crate::lock::naming::{Naming, Role};
-use crate::lock::nesting;
-use crate::lock::options::Options;
-use crate::lock::revocation::is_asked;
+use crate::lock::options::{OnSessionLoss, Options};
+use crate::lock::rules::timing::{Phase, Schedule};
 use crate::lock::semaphore::Permits;
-use crate::lock::successor::Next;
-use crate::lock::timing::{Phase, Schedule};
-use crate::lock::view::Holder;
-use crate::lock::wait_limit::{ATTEMPT_MIN, Obstacle, WaitLimit, Waiting};
+use crate::lock::wait_queue::contenders::{Contenders, Place, Position, Rule, after_loss};
+use crate::lock::wait_queue::fast_path::FirstLook;
+use crate::lock::wait_queue::revocation::is_asked;
+use crate::lock::wait_queue::successor::Next;
+use crate::lock::wait_queue::view::Holder;
+use crate::lock::wait_queue::wait_limit::{ATTEMPT_MIN, Obstacle, WaitLimit, Waiting};
 use crate::shared::directory::{Kind, Lifetime};
 use crate::shared::waiting::{FAR, while_connected};
-use crate::{Error, Lease, OnSessionLoss};
 
 /// The time to read who holds it, for the error of a request that was refused.
 const HOLDER_LIMIT: Duration = Duration::from_secs(1);

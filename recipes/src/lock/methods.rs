@@ -87,14 +87,14 @@ macro_rules! wait_limits {
         /// Fails immediately instead of waiting if another client holds or is queued for a requested lock, or
         /// if there is no connection.
         pub fn try_now(mut self) -> Self {
-            self.wait_limit = $crate::lock::wait_limit::WaitLimit::DoNotWait;
+            self.wait_limit = $crate::lock::wait_queue::wait_limit::WaitLimit::DoNotWait;
             self
         }
 
         /// Waits at most `limit` for other holders and for a connection. Completing an attempt on a free lock, or reading the
         /// holder for the error, may take another second for each lock.
         pub fn wait_at_most(mut self, limit: std::time::Duration) -> Self {
-            self.wait_limit = $crate::lock::wait_limit::WaitLimit::AtMost(limit);
+            self.wait_limit = $crate::lock::wait_queue::wait_limit::WaitLimit::AtMost(limit);
             self
         }
     };

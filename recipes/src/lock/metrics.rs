@@ -1,13 +1,8 @@
 //! Events that a service can count.
 
-#[cfg(feature = "metrics")]
-mod emitter;
-
 use std::time::{Duration, SystemTime};
 
-#[cfg(feature = "metrics")]
-pub use self::emitter::MetricsEmitter;
-use crate::lock::lease::StopReason;
+use crate::lock::layout::stop_reason::StopReason;
 
 /// A receiver of metrics events from locks, elections and periodic jobs. Methods are called on the
 /// recipes' own tasks and must not block.

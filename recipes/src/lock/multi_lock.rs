@@ -9,13 +9,19 @@ use quorate_client::{LeaseInstant, Transaction};
 use tokio::task::block_in_place;
 use tracing::Instrument;
 
+use crate::Error;
 use crate::lock::acquire::Acquire;
+use crate::lock::guard::handle::Guard;
+use crate::lock::guard::release::conclude;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::layout::token::FencingToken;
+use crate::lock::lease::api::HeldBy;
+use crate::lock::lease::handle::Lease;
+use crate::lock::lease::{nesting, work};
 use crate::lock::methods::{lease_methods, wait_limits};
-use crate::lock::nesting;
-use crate::lock::release::conclude;
-use crate::lock::wait_limit::WaitLimit;
-use crate::lock::work;
-use crate::{Error, FencingToken, Guard, HeldBy, Lease, Mutex, OnSessionLoss, StopReason};
+use crate::lock::mutex::Mutex;
+use crate::lock::options::OnSessionLoss;
+use crate::lock::wait_queue::wait_limit::WaitLimit;
 
 /// A set of locks that are held all together or not at all. Cheap to clone.
 ///
@@ -254,7 +260,7 @@ async fn give_back(guards: Vec<Guard>) -> Result<(), Error> {
 }
 
 /// Waits for the first of several futures; for ever if there is none.
-pub(super) async fn first_of<F: Future>(
+pub(crate) async fn first_of<F: Future>(
     futures: impl IntoIterator<Item = F>,
 ) -> (usize, F::Output) {
     let mut futures: Vec<Pin<Box<F>>> = futures.into_iter().map(Box::pin).collect();

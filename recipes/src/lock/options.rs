@@ -6,11 +6,11 @@ use std::time::Duration;
 use quorate_client::{Client, LeaseKeeper};
 use tokio_util::sync::CancellationToken;
 
-use crate::lock::contenders::Contenders;
-use crate::lock::election::Rank;
+use crate::lock::layout::naming::Naming;
+use crate::lock::layout::rank::Rank;
 use crate::lock::metrics::Metrics;
-use crate::lock::naming::Naming;
-use crate::lock::timing::{Schedule, Timing, TimingError};
+use crate::lock::rules::timing::{Schedule, Timing, TimingError};
+use crate::lock::wait_queue::contenders::Contenders;
 use crate::shared::directory::Kind;
 
 /// What a waiter does when its session ends or its place in the queue is lost.

@@ -4,10 +4,10 @@ use quorate_client::Client;
 
 use crate::Error;
 use crate::lock::acquire::Acquire;
+use crate::lock::layout::naming::Role;
 use crate::lock::methods::{lock_delay, znode_options};
-use crate::lock::naming::Role;
 use crate::lock::options::{Options, options};
-use crate::lock::view::{Contender, Holder};
+use crate::lock::wait_queue::view::{Contender, Holder};
 use crate::shared::directory::Kind;
 
 /// A fair read/write lock, held by any number of readers or by one writer. Cheap to clone.

@@ -20,7 +20,7 @@
 //!   versions use the zxid of a later write, but that write happens before any contender queued
 //!   behind them adds a permit.
 //!
-//! [`goes_ahead`]: crate::lock::naming::goes_ahead
+//! [`goes_ahead`]: crate::lock::layout::naming::goes_ahead
 
 use quorate_client::watch::Watcher;
 use quorate_client::{Client, Outcome, Reason};
@@ -28,13 +28,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::lock::acquire::Acquire;
-use crate::lock::contenders::{Candidate, Contenders, Place, in_order};
 use crate::lock::held_here;
+use crate::lock::layout::naming::Role;
 use crate::lock::methods::run_methods;
-use crate::lock::naming::Role;
 use crate::lock::options::{Options, options};
-use crate::lock::view::{Contender, Holder};
-use crate::lock::wait_limit::{Obstacle, Waiting};
+use crate::lock::wait_queue::contenders::{Candidate, Contenders, Place, in_order};
+use crate::lock::wait_queue::view::{Contender, Holder};
+use crate::lock::wait_queue::wait_limit::{Obstacle, Waiting};
 use crate::shared::directory::{self, Kind, refuse_strangers};
 
 /// Maximum attempts to write the record while other clients keep changing it.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_client::LeaseInstant;
 
-use crate::lock::lease::{FencingToken, Lease};
+use crate::lock::layout::token::FencingToken;
+use crate::lock::lease::handle::Lease;
 
 /// A handle to a candidate's health, for liveness probes. Clones share the state.
 #[derive(Clone, Debug, Default)]

@@ -11,12 +11,12 @@ use tokio::sync::mpsc;
 use tokio_util::sync::DropGuard;
 
 use crate::Error;
-use crate::lock::contenders::Contenders;
-use crate::lock::lease::FencingToken;
-use crate::lock::naming::{Parsed, Role};
-use crate::lock::record::Record;
-use crate::lock::revocation;
-use crate::lock::view::Holder;
+use crate::lock::layout::naming::{Parsed, Role};
+use crate::lock::layout::record::Record;
+use crate::lock::layout::token::FencingToken;
+use crate::lock::wait_queue::contenders::Contenders;
+use crate::lock::wait_queue::revocation;
+use crate::lock::wait_queue::view::Holder;
 use crate::shared::directory::refuse_strangers;
 
 /// Events that wait for a reader. Beyond that, nothing is read from the server until the reader has
@@ -283,7 +283,7 @@ async fn unrecorded(line: &Contenders, record: &Record) -> Result<Option<Leader>
     }))
 }
 
-/// See [`super::Election::leader`].
+/// See [`crate::Election::leader`].
 pub(super) async fn leader(line: &Contenders, is_mixed: bool) -> Result<Option<Leader>, Error> {
     let Some(seen) = line.read_record().await? else {
         return Ok(None);

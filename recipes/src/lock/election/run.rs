@@ -5,13 +5,17 @@ use std::ops::ControlFlow;
 
 use tokio::task::block_in_place;
 
-use super::{Election, Health, Leadership, RunError, Term};
 use crate::Error;
-use crate::lock::cause::Cause;
-use crate::lock::lease::{Lease, StopReason};
-use crate::lock::nesting;
-use crate::lock::release::conclude;
-use crate::lock::wait_limit::WaitLimit;
+use crate::lock::election::handle::Election;
+use crate::lock::election::health::Health;
+use crate::lock::election::run_error::RunError;
+use crate::lock::election::term::{Leadership, Term};
+use crate::lock::guard::release::conclude;
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::lease::handle::Lease;
+use crate::lock::lease::nesting;
+use crate::lock::wait_queue::wait_limit::WaitLimit;
 use crate::shared::retry::Retry;
 
 /// How the work of one term has ended.

@@ -8,7 +8,7 @@ use crate::Error;
 
 type Boxed = Box<dyn StdError + Send + Sync>;
 
-/// The error returned by [`Election::run`](super::Election::run).
+/// The error returned by [`Election::run`](crate::Election::run).
 ///
 /// The work's error type only has to implement `Display`, so it is exposed as the
 /// [source](std::error::Error::source) only if it is a boxed error. [`RunError::boxed`] does that

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use quorate_client::{LeaseInstant, Transaction};
 
-use super::{transfer, transfer_task};
-use crate::lock::contenders::Contenders;
-use crate::lock::lease::{FencingToken, Lease, StopReason};
+use crate::Error;
+use crate::lock::election::{transfer, transfer_task};
+use crate::lock::guard::handle::Guard;
+use crate::lock::layout::record::{Record, wall_time};
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::layout::token::FencingToken;
+use crate::lock::lease::handle::Lease;
 use crate::lock::options::Options;
-use crate::lock::record::{Record, wall_time};
-use crate::{Error, Guard};
+use crate::lock::wait_queue::contenders::Contenders;
 
 /// A guard for leadership, held until it is resigned, dropped or lost. Returned by
 /// [`Election::campaign`](crate::Election::campaign).

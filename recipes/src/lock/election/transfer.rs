@@ -15,13 +15,15 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::JoinHandle;
 
 use crate::Error;
-use crate::lock::cause::Cause;
-use crate::lock::contenders::{Contenders, Place};
-use crate::lock::lease::{Lease, StopReason};
-use crate::lock::naming::{Parsed, split_mark};
-use crate::lock::record::Record;
-use crate::lock::view::Contender;
-use crate::lock::{companion, latch_key, revocation};
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::naming::{Parsed, split_mark};
+use crate::lock::layout::record::Record;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::layout::{companion, latch_key};
+use crate::lock::lease::handle::Lease;
+use crate::lock::wait_queue::contenders::{Contenders, Place};
+use crate::lock::wait_queue::revocation;
+use crate::lock::wait_queue::view::Contender;
 
 /// A leader's request to a candidate.
 pub(crate) struct TakeOverRequest {
@@ -156,7 +158,7 @@ impl Contenders {
     }
 }
 
-/// See [`super::Term::transfer_to`]. `node` is the znode of a candidate that was chosen by rank.
+/// See [`crate::Term::transfer_to`]. `node` is the znode of a candidate that was chosen by rank.
 pub(super) async fn hand_over(
     line: &Contenders,
     lease: &Lease,
@@ -297,7 +299,7 @@ impl Drop for PendingTransfer {
 
 /// Asks a candidate to queue directly behind the znode `own`. Returns true if it does so within `limit`, and before
 /// `give_up` resolves.
-pub(super) async fn ask(
+pub(crate) async fn ask(
     line: &Contenders,
     own: &str,
     successor: &Contender,

@@ -8,15 +8,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-use super::rank::{Challengers, Verdict};
-use super::succession::effective;
-use super::transfer::hand_over;
-use super::{Rank, Term};
 use crate::Error;
-use crate::lock::lease::Transfer;
-use crate::lock::record::Record;
-use crate::lock::revocation;
-use crate::lock::view::Contender;
+use crate::lock::election::term::Term;
+use crate::lock::election::transfer::hand_over;
+use crate::lock::layout::rank::{Challengers, Rank, Verdict};
+use crate::lock::layout::record::Record;
+use crate::lock::lease::handle::Transfer;
+use crate::lock::wait_queue::revocation;
+use crate::lock::wait_queue::succession::effective;
+use crate::lock::wait_queue::view::Contender;
 use crate::shared::directory::Kind;
 
 /// The pause after a failure.

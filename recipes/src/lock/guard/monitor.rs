@@ -7,10 +7,11 @@ use quorate_client::watch::Watcher;
 use quorate_client::{EventType, Reason, SessionState};
 use tokio::time::Instant;
 
-use super::Watch;
-use crate::lock::lease::{StopReason, Transfer};
-use crate::lock::revocation;
-use crate::lock::timing::Phase;
+use crate::lock::guard::handle::Watch;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::lease::handle::Transfer;
+use crate::lock::rules::timing::Phase;
+use crate::lock::wait_queue::revocation;
 use crate::shared::directory::Kind;
 
 /// Retry periods from one look at a znode to the next while a watch tells of its changes. It does not tell of another

@@ -8,12 +8,12 @@ use quorate_client::watch::Watcher;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{Order, Watch};
 use crate::Error;
-use crate::lock::cause::Cause;
-use crate::lock::hand_over;
-use crate::lock::lease::{Lease, StopReason};
-use crate::lock::successor::Next;
+use crate::lock::guard::hand_over;
+use crate::lock::guard::handle::{Order, Watch, tell};
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::wait_queue::successor::Next;
 
 type Orders = mpsc::UnboundedReceiver<Order>;
 

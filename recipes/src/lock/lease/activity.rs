@@ -7,9 +7,10 @@ use parking_lot::MutexGuard;
 use quorate_client::LeaseInstant;
 use tokio::sync::futures::Notified;
 
-use super::{Lease, Owner, StopReason};
-use crate::lock::tracker::{Ending, Moment, PartId, Tracker};
-use crate::lock::work;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::lease::handle::{Lease, Owner};
+use crate::lock::lease::work;
+use crate::lock::rules::tracker::{Ending, Moment, PartId, Tracker};
 
 impl Lease {
     /// Makes work under any of these leases keep all of their locks.

@@ -6,11 +6,13 @@ use std::time::Duration;
 use quorate_client::{Client, LeaseInstant, SessionId, Transaction};
 use tokio_util::sync::CancellationToken;
 
-use super::{FencingToken, Lease, StopReason};
-use crate::lock::cause::Cause;
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::layout::token::FencingToken;
+use crate::lock::lease::handle::Lease;
+use crate::lock::lease::work;
 use crate::lock::multi_lock::first_of;
-use crate::lock::timing::Phase;
-use crate::lock::work;
+use crate::lock::rules::timing::Phase;
 use crate::shared::waiting::FAR;
 
 /// The limit for a reason, which is written into the lock's record.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Lease, Transfer};
+use crate::lock::lease::handle::{Lease, Transfer};
 
 impl Lease {
     pub(crate) fn set_hold_off(&self, hold_off: Duration) {

@@ -5,10 +5,11 @@ use std::time::Duration;
 use quorate_client::LeaseInstant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Lease, StopReason};
 use crate::Error;
-use crate::lock::cause::Cause;
-use crate::lock::timing::Phase;
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::lease::handle::Lease;
+use crate::lock::rules::timing::Phase;
 
 impl Lease {
     /// Why it is held no more.

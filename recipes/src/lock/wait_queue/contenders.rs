@@ -15,18 +15,21 @@ use quorate_client::operation::{Pair, Sent};
 use quorate_client::watch::Watcher;
 use quorate_client::{AclEntry, Client, Reason, SessionId, Stat};
 
-use crate::lock::election::{Rank, RequestWatch};
-use crate::lock::fast_path::FirstLook;
-use crate::lock::grant::StoredRecord;
-use crate::lock::lease::FencingToken;
-use crate::lock::naming::{self, Child, Naming, Parsed, Role};
-use crate::lock::revocation;
-use crate::lock::successor::Next;
-use crate::lock::wait_limit::{Obstacle, Waiting};
-use crate::lock::{companion, held_here, latch_key};
+use crate::Error;
+use crate::lock::election::transfer::RequestWatch;
+use crate::lock::held_here;
+use crate::lock::layout::naming::{self, Child, Naming, Parsed, Role};
+use crate::lock::layout::rank::Rank;
+use crate::lock::layout::token::FencingToken;
+use crate::lock::layout::{companion, latch_key};
+use crate::lock::options::OnSessionLoss;
+use crate::lock::wait_queue::fast_path::FirstLook;
+use crate::lock::wait_queue::grant::StoredRecord;
+use crate::lock::wait_queue::revocation;
+use crate::lock::wait_queue::successor::Next;
+use crate::lock::wait_queue::wait_limit::{Obstacle, Waiting};
 use crate::shared::directory::{self, Kind, Lifetime};
 use crate::shared::sequence::Number;
-use crate::{Error, OnSessionLoss};
 
 /// Size above which the cache of unknown children is pruned of those that no longer exist.
 const STRANGERS_MAX: usize = 128;

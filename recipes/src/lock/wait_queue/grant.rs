@@ -17,15 +17,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client::{Committed, Outcome, Reason, SessionId, Stat, Zxid};
 
-use crate::lock::cause::Cause;
-use crate::lock::contenders::{Contenders, Place};
-use crate::lock::election::Rank;
-use crate::lock::lease::{FencingToken, Lease};
-use crate::lock::record::{Record, wall_time};
-use crate::lock::successor::Next;
+use crate::Error;
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::rank::Rank;
+use crate::lock::layout::record::{Record, wall_time};
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::layout::token::FencingToken;
+use crate::lock::lease::handle::Lease;
+use crate::lock::wait_queue::contenders::{Contenders, Place};
+use crate::lock::wait_queue::successor::Next;
 use crate::shared::directory::{Kind, refuse_strangers};
 use crate::shared::retry::Retry;
-use crate::{Error, StopReason};
 
 /// Maximum attempts to write the record while it keeps changing. Only holders and operators write
 /// it.

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use super::Rank;
-use crate::lock::lease::FencingToken;
+use crate::lock::layout::rank::Rank;
+use crate::lock::layout::token::FencingToken;
 
 /// The length of the first penalty of a rank. It doubles with each further one, up to [`SECONDS_MAX`].
 const SECONDS_MIN: u64 = 60;

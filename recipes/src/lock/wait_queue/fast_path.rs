@@ -17,11 +17,11 @@ use quorate_client::{Outcome, Reason, SessionId, Stat, Transaction};
 use tracing::Instrument as _;
 
 use crate::Error;
-use crate::lock::contenders::{Candidate, Contenders, Place};
-use crate::lock::grant::{StoredRecord, rounded_up};
-use crate::lock::lease::FencingToken;
-use crate::lock::naming::{Naming, Parsed, Role};
-use crate::lock::record::{Record, wall_time};
+use crate::lock::layout::naming::{Naming, Parsed, Role};
+use crate::lock::layout::record::{Record, wall_time};
+use crate::lock::layout::token::FencingToken;
+use crate::lock::wait_queue::contenders::{Candidate, Contenders, Place};
+use crate::lock::wait_queue::grant::{StoredRecord, rounded_up};
 use crate::shared::directory::{self, Lifetime};
 use crate::shared::sequence::Number;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_client::LeaseInstant;
 
-use crate::lock::timing::{Phase, Schedule};
+use crate::lock::rules::timing::{Phase, Schedule};
 
 /// When a holder's work has to report progress next.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Timing;
+    use crate::lock::rules::timing::Timing;
 
     #[test]
     fn a_report_moves_the_deadline_unless_it_has_passed() {

@@ -9,8 +9,8 @@ use ::metrics::{
     Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 
-use super::Metrics;
-use crate::lock::lease::StopReason;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::metrics::Metrics;
 
 const WAITED: &str = "quorate_recipes_wait_duration_seconds";
 const HOLDERS: &str = "quorate_recipes_held";

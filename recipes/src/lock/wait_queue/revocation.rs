@@ -9,10 +9,10 @@
 use quorate_client::{Client, Reason};
 
 use crate::Error;
-use crate::lock::contenders::Contenders;
-use crate::lock::lease::StopReason;
-use crate::lock::naming::{Parsed, Role, split_mark};
-use crate::lock::record::Record;
+use crate::lock::layout::naming::{Parsed, Role, split_mark};
+use crate::lock::layout::record::Record;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::wait_queue::contenders::Contenders;
 use crate::shared::directory::Kind;
 
 const REVOKE: &str = "__REVOKE__";

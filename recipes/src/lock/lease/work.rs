@@ -1,4 +1,4 @@
-//! Runs work under one or more leases, reports it to their [trackers](crate::lock::tracker), and waits for it to end.
+//! Runs work under one or more leases, reports it to their [trackers](crate::lock::rules::tracker), and waits for it to end.
 //!
 //! A future ends only when its owner polls or drops it, and the owner may be the very task that waits for the release. A
 //! release then continues in the background. Closing the client must finish, so a future that is not polled after its lease
@@ -12,10 +12,10 @@ use quorate_client::internal::{Dependent, poll_siblings};
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-use crate::lock::lease::Lease;
+use crate::lock::lease::handle::Lease;
+use crate::lock::lease::nesting;
 use crate::lock::multi_lock::first_of;
-use crate::lock::nesting;
-use crate::lock::tracker::{Ending, Kind, PartId, Poller, Running};
+use crate::lock::rules::tracker::{Ending, Kind, PartId, Poller, Running};
 
 /// One part of the work. It keeps its locks taken until it is dropped.
 struct Part {

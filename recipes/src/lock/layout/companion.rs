@@ -5,7 +5,7 @@
 
 use quorate_client::{Client, Error, Reason};
 
-use crate::lock::naming::{Role, split_mark};
+use crate::lock::layout::naming::{Role, split_mark};
 use crate::shared::sequence::{Number, parse_number};
 
 const EXCLUSIVE: &str = "kazoo-__lock__";

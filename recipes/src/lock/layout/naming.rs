@@ -6,7 +6,7 @@
 //! depends on the [`Naming`] that we choose. Any other numbered child may be a contender from an
 //! unknown library: see [`Child`].
 
-use crate::lock::{companion, latch_key};
+use crate::lock::layout::{companion, latch_key};
 use crate::shared::directory::Kind;
 use crate::shared::mark::is_mark;
 use crate::shared::sequence::Number;
@@ -268,7 +268,7 @@ mod tests {
 
     /// Yields the fixture's rows: expected classification, whether the znode is ephemeral, name.
     fn recorded() -> impl Iterator<Item = [&'static str; 3]> {
-        let lines = include_str!("fixtures/znodes.txt").lines();
+        let lines = include_str!("../fixtures/znodes.txt").lines();
         lines.filter(|line| !line.starts_with('#')).map(|line| {
             let mut words = line.split_whitespace();
             [(); 3].map(|()| words.next().expect("it has three words and who made it"))

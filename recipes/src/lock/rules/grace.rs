@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use quorate_client::LeaseInstant;
 
-use crate::lock::timing::Schedule;
+use crate::lock::rules::timing::Schedule;
 
 /// The time that work gets to stop, counted from the moment at which its stop signal was seen to be raised.
 #[derive(Debug)]
-pub(super) struct Grace {
+pub(crate) struct Grace {
     length: Duration,
     /// The time for destructors after the end of the lease. The other half of the margin is for ending the process.
     half_margin: Duration,
@@ -17,7 +17,7 @@ pub(super) struct Grace {
 }
 
 impl Grace {
-    pub(super) fn new(schedule: &Schedule) -> Self {
+    pub(crate) fn new(schedule: &Schedule) -> Self {
         let half_margin = schedule.margin / 2;
         // A `Timing` that signals later must not let the work outlive the session.
         let available = schedule.grace.saturating_sub(half_margin);
@@ -30,7 +30,7 @@ impl Grace {
     }
 
     /// Records a check. A gap between checks that is longer than the grace is a pause of the process, and does not count.
-    pub(super) fn observe(&mut self, now: LeaseInstant, is_signalled: bool) {
+    pub(crate) fn observe(&mut self, now: LeaseInstant, is_signalled: bool) {
         let gap = now.since(self.observed_at.replace(now).unwrap_or(now));
         self.signalled_at = match self.signalled_at {
             Some(at) if gap > self.length => Some(at.after(gap)),
@@ -39,7 +39,7 @@ impl Grace {
     }
 
     /// Returns the time by which the work must have ended, if its lock is certain until `certain_until`.
-    pub(super) fn limit(&self, certain_until: LeaseInstant, now: LeaseInstant) -> LeaseInstant {
+    pub(crate) fn limit(&self, certain_until: LeaseInstant, now: LeaseInstant) -> LeaseInstant {
         let after_signal = self.signalled_at.unwrap_or(now).after(self.length);
         certain_until.after(self.half_margin).max(after_signal)
     }
@@ -47,7 +47,7 @@ impl Grace {
     /// Returns true if code that has been running `since` then is overdue, once `limit` has passed.
     ///
     /// A future that its owner polls or drops only after the limit still gets the time for its destructors.
-    pub(super) fn is_overdue(
+    pub(crate) fn is_overdue(
         &self,
         since: LeaseInstant,
         limit: LeaseInstant,
@@ -60,7 +60,7 @@ impl Grace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Timing;
+    use crate::lock::rules::timing::Timing;
 
     const SECOND: Duration = Duration::from_secs(1);
 

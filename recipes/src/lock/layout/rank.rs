@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::lock::naming::Parsed;
-use crate::lock::revocation::is_ours;
+use crate::lock::layout::naming::Parsed;
+use crate::lock::wait_queue::revocation::is_ours;
 
 const PARTS: usize = 4;
 const LABEL: &str = "rank-";
 
 /// A candidate's priority or version. The candidate with the highest rank leads; see
-/// [`Election::rank`](super::Election::rank).
+/// [`Election::rank`](crate::Election::rank).
 ///
 /// A rank has up to four numbers, which are compared from the left. Missing numbers are zero.
 ///
@@ -98,11 +98,11 @@ impl fmt::Display for Rank {
 
 /// The candidates that outrank a leader, and since when the leader has seen each.
 #[derive(Debug, Default)]
-pub(super) struct Challengers(BTreeMap<String, (Rank, Instant)>);
+pub(crate) struct Challengers(BTreeMap<String, (Rank, Instant)>);
 
 /// What a leader does about its challengers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Keep,
     WaitUntil(Instant),
     /// The name of the successor's znode.
@@ -111,7 +111,7 @@ pub(super) enum Verdict {
 
 impl Challengers {
     /// Chooses the best of the candidates in `names` that have outranked `own` for `delay`. An equal rank changes nothing.
-    pub(super) fn judge(
+    pub(crate) fn judge(
         &mut self,
         names: &[String],
         own: Rank,
@@ -141,7 +141,7 @@ impl Challengers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::naming::Role;
+    use crate::lock::layout::naming::Role;
 
     fn name(rank: &str, pattern: &str, number: u32) -> String {
         let label = rank.parse::<Rank>().unwrap().label();

@@ -2,7 +2,10 @@
 
 use tokio::sync::oneshot;
 
-use crate::{Error, Guard, Lease, StopReason};
+use crate::Error;
+use crate::lock::guard::handle::Guard;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::lease::handle::Lease;
 
 /// A release that has been ordered. It continues in the background if this is dropped.
 pub(crate) struct Release {

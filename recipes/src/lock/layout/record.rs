@@ -8,9 +8,10 @@ use std::time::SystemTime;
 use quorate_client::{Client, Zxid};
 use serde::{Deserialize, Serialize};
 
-use crate::lock::cause::Cause;
-use crate::lock::election::{Penalties, Rank};
-use crate::lock::lease::FencingToken;
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::penalty::Penalties;
+use crate::lock::layout::rank::Rank;
+use crate::lock::layout::token::FencingToken;
 use crate::shared::directory::Kind;
 
 /// The JSON object in the directory's data.
@@ -76,7 +77,7 @@ pub(crate) struct Tenure {
     /// The leader's configured rank.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rank: Option<String>,
-    /// A request to the leader, in the format of [`revocation`](crate::lock::revocation).
+    /// A request to the leader, in the format of [`revocation`](crate::lock::wait_queue::revocation).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) request: Option<String>,
     /// A [`Cause::code`].

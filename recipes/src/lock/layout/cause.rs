@@ -2,11 +2,12 @@
 
 use quorate_client::{Client, Reason};
 
-use crate::lock::contenders::Contenders;
-use crate::lock::record::Record;
-use crate::lock::revocation::is_ours;
+use crate::Error;
+use crate::lock::layout::record::Record;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::wait_queue::contenders::Contenders;
+use crate::lock::wait_queue::revocation::is_ours;
 use crate::shared::directory::{self, Kind};
-use crate::{Error, StopReason};
 
 /// Why a holder gave up a lock or leadership. It appears in the lock's history, and a [failure](Cause::is_failure)
 /// penalizes a [ranked](crate::Election::rank) candidate. See [`Lease::relinquish_as`](crate::Lease::relinquish_as).

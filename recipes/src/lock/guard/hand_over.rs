@@ -3,12 +3,13 @@
 use quorate_client::SessionKeeper;
 use tracing::Instrument;
 
-use crate::lock::cause::Cause;
-use crate::lock::grant::StoredRecord;
-use crate::lock::lease::{Lease, StopReason};
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::record::Record;
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::lease::handle::Lease;
+use crate::lock::lease::watchdog;
 use crate::lock::options::{Options, Overrun};
-use crate::lock::record::Record;
-use crate::lock::watchdog;
+use crate::lock::wait_queue::grant::StoredRecord;
 use crate::shared::waiting::while_connected;
 
 /// Applies `protect_cancelled_work`, once all work has ended: aborts the process, or waits while the session lasts.

@@ -5,11 +5,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorate_client::{Reason, SessionId, Stat};
 
 use crate::Error;
-use crate::lock::contenders::{Candidate, Contenders, in_order};
-use crate::lock::grant::StoredRecord;
-use crate::lock::lease::FencingToken;
-use crate::lock::naming::{self, Role};
-use crate::lock::revocation::{self, is_asked, revoke_holder};
+use crate::lock::layout::naming::{self, Role};
+use crate::lock::layout::token::FencingToken;
+use crate::lock::wait_queue::contenders::{Candidate, Contenders, in_order};
+use crate::lock::wait_queue::grant::StoredRecord;
+use crate::lock::wait_queue::revocation::{self, is_asked, revoke_holder};
 use crate::shared::directory::Kind;
 use crate::shared::sequence::Number;
 

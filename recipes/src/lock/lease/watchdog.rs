@@ -1,9 +1,7 @@
 //! Enforces [`Overrun`]: ends the process rather than let the lock pass while its work is still running.
 //!
 //! One thread watches all leases of the process, because a runtime may be blocked or shut down while the work continues.
-//! It starts with the first grant, and sleeps while there is no lease. [`grace`] decides when work is overdue.
-
-mod grace;
+//! It starts with the first grant, and sleeps while there is no lease. [`Grace`] decides when work is overdue.
 
 use std::io::Write as _;
 use std::sync::mpsc;
@@ -13,11 +11,12 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use quorate_client::{LeaseInstant, SessionState};
 
-use self::grace::Grace;
 use crate::Error;
-use crate::lock::lease::{Lease, StopReason, WeakLease};
+use crate::lock::layout::stop_reason::StopReason;
+use crate::lock::lease::handle::{Lease, WeakLease};
 use crate::lock::options::Overrun;
-use crate::lock::timing::Phase;
+use crate::lock::rules::grace::Grace;
+use crate::lock::rules::timing::Phase;
 
 /// The exit code of the libraries for other languages, and of `quorate lock` after a loss.
 const EXIT_CODE: i32 = 123;

@@ -8,7 +8,7 @@ use std::thread::ThreadId;
 
 use quorate_client::LeaseInstant;
 
-use crate::lock::lease::StopReason;
+use crate::lock::layout::stop_reason::StopReason;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartId(u64);

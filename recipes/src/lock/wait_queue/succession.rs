@@ -8,14 +8,14 @@ use std::time::SystemTime;
 
 use tokio::time::timeout;
 
-use super::Rank;
-use super::transfer::ask;
 use crate::Error;
-use crate::lock::cause::Cause;
-use crate::lock::contenders::{Contenders, Place};
-use crate::lock::record::Record;
-use crate::lock::revocation::is_ours;
-use crate::lock::view::Contender;
+use crate::lock::election::transfer::ask;
+use crate::lock::layout::cause::Cause;
+use crate::lock::layout::rank::Rank;
+use crate::lock::layout::record::Record;
+use crate::lock::wait_queue::contenders::{Contenders, Place};
+use crate::lock::wait_queue::revocation::is_ours;
+use crate::lock::wait_queue::view::Contender;
 
 /// Bounds the time without a leader when standbys do not respond. Later ones get leadership by a hand-over.
 const OFFERS_MAX: usize = 3;
@@ -73,7 +73,7 @@ impl Contenders {
 }
 
 /// Returns a candidate's rank, or the lowest rank while it is penalized.
-pub(super) fn effective(
+pub(crate) fn effective(
     rank: Rank,
     candidate: &Contender,
     record: &Record,

@@ -4,9 +4,9 @@
 //! appends only one number, so a default name is `latch-KEY-lock-NUMBER`. The key sorts correctly if it is at least that of every
 //! earlier candidate, and at most the candidate's own number.
 
-use crate::lock::contenders::Candidate;
-use crate::lock::naming::{Parsed, split_mark};
-use crate::lock::revocation::{is_curators, is_ours};
+use crate::lock::layout::naming::{Parsed, split_mark};
+use crate::lock::wait_queue::contenders::Candidate;
+use crate::lock::wait_queue::revocation::{is_curators, is_ours};
 use crate::shared::sequence::Number;
 
 const LATCH: &str = "latch-";
