@@ -5,10 +5,11 @@
 //! the same name; and an order is an order.
 
 use crate::barrier::two_phase_commit;
+use crate::lock::layout::mark::{is_curators, is_ours};
 use crate::lock::layout::naming::{Child, Parsed};
 use crate::lock::layout::record::Record;
-use crate::lock::semaphore;
-use crate::lock::wait_queue::revocation;
+use crate::lock::layout::request;
+use crate::lock::wait_queue::permits;
 use crate::membership::registry;
 use crate::queue::item_name::{self, Style};
 use crate::shared::directory::{self, Kind};
@@ -44,7 +45,7 @@ pub fn marks(data: &[u8]) {
         refused.is_ok(),
         owner == Some(Kind::Lock) || data.is_empty()
     );
-    semaphore::fuzzing(data);
+    permits::fuzzing(data);
     two_phase_commit::fuzzing(data);
 }
 
@@ -61,20 +62,20 @@ pub fn integer(data: &[u8]) {
 /// Requests to a contender, which are the data of its znode.
 pub fn revocation(data: &[u8]) {
     let asked = [
-        revocation::revoked(data).is_some(),
-        revocation::transferred(data).is_some(),
-        revocation::takes_over_from(data).is_some(),
+        request::revoked(data).is_some(),
+        request::transferred(data).is_some(),
+        request::takes_over_from(data).is_some(),
     ];
     assert!(asked.into_iter().filter(|asked| *asked).count() <= 1);
     if asked.contains(&true) {
         let text = std::str::from_utf8(data).expect("words are text");
-        assert!(revocation::is_asked(text));
+        assert!(request::is_asked(text));
     }
-    if let Some(to) = revocation::transferred(data) {
-        assert_eq!(revocation::transfer(&to).as_bytes(), data);
+    if let Some(to) = request::transferred(data) {
+        assert_eq!(request::transfer(&to).as_bytes(), data);
     }
-    if let Some(leader) = revocation::takes_over_from(data) {
-        assert_eq!(revocation::take_over(&leader).as_bytes(), data);
+    if let Some(leader) = request::takes_over_from(data) {
+        assert_eq!(request::take_over(&leader).as_bytes(), data);
     }
 }
 
@@ -84,8 +85,8 @@ pub fn names(text: &str) {
     let names: Vec<&str> = text.split('/').take(16).collect();
     let mut contenders = Vec::new();
     for name in &names {
-        let _ = (mark::is_mark(name), revocation::is_ours(name));
-        let _ = (revocation::is_curators(name), Child::of(name));
+        let _ = (mark::is_mark(name), is_ours(name));
+        let _ = (is_curators(name), Child::of(name));
         if let Some(parsed) = Parsed::of(name) {
             let again = parsed.renumbered(name, parsed.number);
             let read = Parsed::of(&again).expect("renumbered it is a contender still");

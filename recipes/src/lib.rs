@@ -190,9 +190,7 @@ pub use lock::acquire::Acquire;
 pub use lock::election;
 pub use lock::election::{Election, HealthState, Leadership, Term};
 pub use lock::guard::handle::Guard;
-pub use lock::layout::cause::{Cause, report_killed};
-#[doc(hidden)]
-pub use lock::layout::companion::delete_holder;
+pub use lock::layout::cause::Cause;
 pub use lock::layout::naming::Naming;
 pub use lock::layout::stop_reason::StopReason;
 pub use lock::layout::token::FencingToken;
@@ -203,10 +201,13 @@ pub use lock::metrics::Metrics;
 pub use lock::metrics_emitter::MetricsEmitter;
 pub use lock::multi_lock::{AcquireAll, MultiGuard, MultiLease, MultiLock};
 pub use lock::mutex::Mutex;
-pub use lock::options::{OnSessionLoss, Overrun};
 pub use lock::read_write_lock::ReadWriteLock;
+pub use lock::rules::policy::{OnSessionLoss, Overrun};
 pub use lock::rules::timing::{Timing, TimingError};
 pub use lock::semaphore::Semaphore;
+pub use lock::wait_queue::killed::report_killed;
+#[doc(hidden)]
+pub use lock::wait_queue::revocation::delete_holder;
 pub use lock::wait_queue::revocation::revoke_holder;
 pub use lock::wait_queue::view::{Contender, Holder};
 pub use membership::group::{Group, GroupChange, GroupChanges, Join, Member, Membership};

@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::job::status::JobStatus;
-use crate::lock::guard::release::check_work;
+use crate::lock::guard::run::check_work;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::shared::retry::Retry;
 use crate::shared::waiting;

@@ -14,17 +14,20 @@ use crate::lock::guard::handle::{Grant, Guard};
 use crate::lock::held_here;
 use crate::lock::layout::naming::{Naming, Role};
 use crate::lock::layout::rank::Rank;
+use crate::lock::layout::request::is_asked;
 use crate::lock::lease::handle::Lease;
 use crate::lock::lease::nesting;
 use crate::lock::methods::wait_limits;
-use crate::lock::options::{OnSessionLoss, Options};
+use crate::lock::options::{Options, WAITERS_WITH_ZNODES};
+use crate::lock::rules::policy::OnSessionLoss;
+use crate::lock::rules::position::{Position, Rule};
 use crate::lock::rules::timing::{Phase, Schedule};
-use crate::lock::semaphore::Permits;
-use crate::lock::wait_queue::contenders::{Contenders, Place, Position, Rule, after_loss};
-use crate::lock::wait_queue::fast_path::FirstLook;
-use crate::lock::wait_queue::revocation::is_asked;
+use crate::lock::wait_queue::contenders::Contenders;
+use crate::lock::wait_queue::permits::Permits;
+use crate::lock::wait_queue::place::{FirstLook, Place};
 use crate::lock::wait_queue::successor::Next;
 use crate::lock::wait_queue::view::Holder;
+use crate::lock::wait_queue::wait::after_loss;
 use crate::lock::wait_queue::wait_limit::{ATTEMPT_MIN, Obstacle, WaitLimit, Waiting};
 use crate::shared::directory::{Kind, Lifetime};
 use crate::shared::waiting::{FAR, while_connected};
@@ -33,9 +36,6 @@ use crate::shared::waiting::{FAR, while_connected};
 const HOLDER_LIMIT: Duration = Duration::from_secs(1);
 /// How often the holder is read within that time.
 const HOLDER_READS: u32 = 20;
-/// How many of a client's waiters for one lock have a znode. The others queue in the client, so that the list which each waiter
-/// reads stays short.
-pub(crate) const WAITERS_WITH_ZNODES: usize = 8;
 
 /// A pending request for a lock or permit. Awaiting it returns a [`Guard`].
 ///

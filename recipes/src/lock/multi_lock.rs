@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_client::{LeaseInstant, Transaction};
@@ -12,7 +11,7 @@ use tracing::Instrument;
 use crate::Error;
 use crate::lock::acquire::Acquire;
 use crate::lock::guard::handle::Guard;
-use crate::lock::guard::release::conclude;
+use crate::lock::guard::run::conclude;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::layout::token::FencingToken;
 use crate::lock::lease::api::HeldBy;
@@ -20,8 +19,9 @@ use crate::lock::lease::handle::Lease;
 use crate::lock::lease::{nesting, work};
 use crate::lock::methods::{lease_methods, wait_limits};
 use crate::lock::mutex::Mutex;
-use crate::lock::options::OnSessionLoss;
+use crate::lock::rules::policy::OnSessionLoss;
 use crate::lock::wait_queue::wait_limit::WaitLimit;
+use crate::shared::waiting::first_of;
 
 /// A set of locks that are held all together or not at all. Cheap to clone.
 ///
@@ -257,22 +257,6 @@ async fn give_back(guards: Vec<Guard>) -> Result<(), Error> {
         result = result.and(release.wait().await);
     }
     result
-}
-
-/// Waits for the first of several futures; for ever if there is none.
-pub(crate) async fn first_of<F: Future>(
-    futures: impl IntoIterator<Item = F>,
-) -> (usize, F::Output) {
-    let mut futures: Vec<Pin<Box<F>>> = futures.into_iter().map(Box::pin).collect();
-    std::future::poll_fn(|context: &mut Context<'_>| {
-        for (at, future) in futures.iter_mut().enumerate() {
-            if let Poll::Ready(output) = future.as_mut().poll(context) {
-                return Poll::Ready((at, output));
-            }
-        }
-        Poll::Pending
-    })
-    .await
 }
 
 /// A guard for several locks held together. Dropping it releases them in the background;

@@ -3,6 +3,8 @@
 //! Everything is read again after each wake-up and each lost connection: an event is only a reason
 //! to look. Only reads are repeated here.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_client::environment::Randomness;
@@ -135,4 +137,20 @@ impl Deadline {
             Err(_) => Err(Error::TimedOut { waited }),
         }
     }
+}
+
+/// Waits for the first of several futures; for ever if there is none.
+pub(crate) async fn first_of<F: Future>(
+    futures: impl IntoIterator<Item = F>,
+) -> (usize, F::Output) {
+    let mut futures: Vec<Pin<Box<F>>> = futures.into_iter().map(Box::pin).collect();
+    std::future::poll_fn(|context: &mut Context<'_>| {
+        for (at, future) in futures.iter_mut().enumerate() {
+            if let Poll::Ready(output) = future.as_mut().poll(context) {
+                return Poll::Ready((at, output));
+            }
+        }
+        Poll::Pending
+    })
+    .await
 }

@@ -9,11 +9,13 @@ use tokio_util::sync::CancellationToken;
 use crate::Error;
 use crate::lock::acquire::Acquire;
 use crate::lock::election::health::Health;
+use crate::lock::election::leadership::Leadership;
 use crate::lock::election::observe::{self, Leader, LeaderEvents};
-use crate::lock::election::term::Leadership;
+use crate::lock::layout::mark::is_ours;
 use crate::lock::layout::naming::{Naming, Role};
 use crate::lock::layout::rank::Rank;
 use crate::lock::layout::record::Record;
+use crate::lock::layout::request;
 use crate::lock::methods::lock_delay;
 use crate::lock::options::{Options, options};
 use crate::lock::wait_queue::revocation;
@@ -354,7 +356,7 @@ impl Election {
     /// [`Error::NotRevocable`] if the leader uses another library; the errors of [`Election::leader`].
     #[doc(alias = "attemptRevoke")]
     pub async fn request_step_down(&self, reason: &str) -> Result<bool, Error> {
-        self.request(|node| revocation::revoke(node, reason)).await
+        self.request(|node| request::revoke(node, reason)).await
     }
 
     /// Asks the leader to transfer leadership to the candidate `to`. Returns `false` if there is no
@@ -364,13 +366,13 @@ impl Election {
     ///
     /// Same as [`Election::request_step_down`].
     pub async fn request_transfer(&self, to: &str) -> Result<bool, Error> {
-        self.request(|_| revocation::transfer(to)).await
+        self.request(|_| request::transfer(to)).await
     }
 
     async fn request(&self, data: impl FnOnce(&str) -> String) -> Result<bool, Error> {
         let line = &self.options.line;
         match line.holder().await? {
-            Some(leader) if revocation::is_ours(&leader.node) => {
+            Some(leader) if is_ours(&leader.node) => {
                 revocation::request(&line.client, &line.child(&leader.node), data(&leader.node))
                     .await
             }

@@ -11,11 +11,11 @@ use tokio::sync::mpsc;
 use tokio_util::sync::DropGuard;
 
 use crate::Error;
+use crate::lock::layout::mark::is_ours;
 use crate::lock::layout::naming::{Parsed, Role};
 use crate::lock::layout::record::Record;
 use crate::lock::layout::token::FencingToken;
 use crate::lock::wait_queue::contenders::Contenders;
-use crate::lock::wait_queue::revocation;
 use crate::lock::wait_queue::view::Holder;
 use crate::shared::directory::refuse_strangers;
 
@@ -272,7 +272,7 @@ async fn unrecorded(line: &Contenders, record: &Record) -> Result<Option<Leader>
     let is_go = |it: &Holder| {
         it.identity.is_empty() && Parsed::of(&it.node).is_some_and(|it| it.role == Role::Exclusive)
     };
-    let holder = holder.filter(|holder| !revocation::is_ours(&holder.node) || is_go(holder));
+    let holder = holder.filter(|holder| !is_ours(&holder.node) || is_go(holder));
     Ok(holder.map(|holder| Leader {
         identity: holder.identity,
         value: None,

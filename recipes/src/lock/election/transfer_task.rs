@@ -11,10 +11,11 @@ use tracing::Instrument;
 use crate::Error;
 use crate::lock::election::term::Term;
 use crate::lock::election::transfer::hand_over;
-use crate::lock::layout::rank::{Challengers, Rank, Verdict};
+use crate::lock::layout::rank::Rank;
 use crate::lock::layout::record::Record;
+use crate::lock::layout::request;
 use crate::lock::lease::handle::Transfer;
-use crate::lock::wait_queue::revocation;
+use crate::lock::rules::challengers::{Challengers, Verdict};
 use crate::lock::wait_queue::succession::effective;
 use crate::lock::wait_queue::view::Contender;
 use crate::shared::directory::Kind;
@@ -71,7 +72,7 @@ async fn follow_record(term: &Term, records: &watch::Sender<Option<Record>>) {
         };
         let record = Record::parse(Kind::Election, &data);
         let request = record.request_to(term.name()).unwrap_or_default();
-        if let Some(reason) = revocation::revoked(request.as_bytes()) {
+        if let Some(reason) = request::revoked(request.as_bytes()) {
             term.stop(reason);
         }
         records.send_replace(Some(record));
@@ -84,8 +85,7 @@ async fn transfer_in_record(
     term: &Term,
     mut records: watch::Receiver<Option<Record>>,
 ) -> Result<String, Error> {
-    let target =
-        |record: &Record| revocation::transferred(record.request_to(term.name())?.as_bytes());
+    let target = |record: &Record| request::transferred(record.request_to(term.name())?.as_bytes());
     loop {
         let to = records.borrow_and_update().as_ref().and_then(target);
         if to.is_some() {

@@ -4,12 +4,12 @@ use quorate_client::SessionKeeper;
 use tracing::Instrument;
 
 use crate::lock::layout::cause::Cause;
-use crate::lock::layout::record::Record;
+use crate::lock::layout::record::{Record, StoredRecord};
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::lease::handle::Lease;
 use crate::lock::lease::watchdog;
-use crate::lock::options::{Options, Overrun};
-use crate::lock::wait_queue::grant::StoredRecord;
+use crate::lock::options::Options;
+use crate::lock::rules::policy::Overrun;
 use crate::shared::waiting::while_connected;
 
 /// Applies `protect_cancelled_work`, once all work has ended: aborts the process, or waits while the session lasts.

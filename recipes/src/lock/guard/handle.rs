@@ -6,52 +6,31 @@
 //! what is lost until the session may be over.
 
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use quorate_client::Unfinished;
-use quorate_client::internal::LockUse;
-use quorate_client::watch::Watcher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use tracing::Instrument;
 
 use crate::Error;
-use crate::lock::acquire::WAITERS_WITH_ZNODES;
 use crate::lock::guard::hand_over;
-use crate::lock::guard::release::{Release, conclude};
+use crate::lock::guard::release::Release;
+use crate::lock::guard::watch::{Order, Watch, tell};
+use crate::lock::guard::watch_task::WatchTask;
 use crate::lock::held_here;
 use crate::lock::layout::cause::Cause;
+use crate::lock::layout::record::StoredRecord;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::layout::token::FencingToken;
 use crate::lock::lease::handle::{Granted, Lease};
 use crate::lock::lease::watchdog;
 use crate::lock::methods::lease_methods;
-use crate::lock::metrics::Metrics;
-use crate::lock::options::Options;
+use crate::lock::options::{Options, WAITERS_WITH_ZNODES};
 use crate::lock::rules::timing::Schedule;
-use crate::lock::wait_queue::contenders::{Contenders, Place};
-use crate::lock::wait_queue::grant::StoredRecord;
+use crate::lock::wait_queue::place::Place;
 use crate::lock::wait_queue::successor::Next;
 use crate::shared::directory::Kind;
-
-/// Logs a step of a lease, with the path, holder, token and session in each line.
-macro_rules! tell {
-    ($level:ident, $lease:expr, $($rest:tt)+) => {{
-        let lease: &$crate::lock::lease::handle::Lease = $lease;
-        tracing::$level!(
-            path = lease.path(),
-            identity = lease.identity(),
-            token = lease.token().get(),
-            session = %lease.session(),
-            $($rest)+
-        );
-    }};
-}
-
-pub(super) use tell;
 
 /// A held lock or permit. Dropping the guard releases it in the background; [`Guard::release`] also
 /// waits for the release.
@@ -88,16 +67,6 @@ impl Grant {
             next,
         }
     }
-}
-
-/// Has the task give it back: the owner of the guard does nothing more under it. At most two are ever
-/// sent, and the first counts.
-pub(super) struct Order {
-    pub(super) reason: StopReason,
-    /// Told when others can have it.
-    pub(super) done: Option<oneshot::Sender<Result<(), Error>>>,
-    /// Closing the client waits for it.
-    pub(super) _unfinished: Unfinished,
 }
 
 impl fmt::Debug for Guard {
@@ -239,23 +208,6 @@ impl Guard {
         self.orders.send(order).ok();
         self.lease.stop(reason);
     }
-
-    /// Runs `work` while the lock is held, then releases it. The lease signals the work to stop;
-    /// work that does not stop in time is dropped.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Lost`] if the work, or a task that it spawned through the lease, was dropped or outlived the lock;
-    /// [`Error::TaskPanicked`].
-    pub async fn run<F, W, T>(self, work: F) -> Result<T, Error>
-    where
-        F: FnOnce(Lease) -> W,
-        W: Future<Output = T>,
-    {
-        let lease = self.lease.clone();
-        let done = lease.run(|| work(lease.clone())).await;
-        conclude(vec![self], done).await
-    }
 }
 
 impl Drop for Guard {
@@ -266,78 +218,5 @@ impl Drop for Guard {
         }
         // Without effect if it was given back already.
         self.order(StopReason::Released, None);
-    }
-}
-
-/// Runs a [`Watch`] on the runtime that has acquired the lock, so that it can stop the work even if the client's runtime is
-/// blocked. If that runtime shuts down first, the client's takes over, because the session would keep the lock for ever.
-struct WatchTask {
-    parts: Option<(Watch, mpsc::UnboundedReceiver<Order>)>,
-    fallback: Option<Handle>,
-}
-
-impl WatchTask {
-    fn spawn(self, requests: Option<Watcher>, next: Option<Next>) {
-        let Some((watch, _)) = &self.parts else {
-            return;
-        };
-        let process = watch.lease.client().process().clone();
-        process.spawn_critical(self.run(requests, next).in_current_span());
-    }
-
-    async fn run(mut self, requests: Option<Watcher>, next: Option<Next>) {
-        if let Some((watch, orders)) = &mut self.parts {
-            watch.run(orders, requests, next).await;
-        }
-        self.fallback = None;
-    }
-}
-
-impl Drop for WatchTask {
-    fn drop(&mut self) {
-        match (self.parts.take(), self.fallback.take()) {
-            (parts @ Some(_), Some(runtime)) => {
-                let fallback = None;
-                let task = Self { parts, fallback };
-                // `Handle::enter` would panic if a thread-local runtime is being dropped.
-                runtime.spawn(async move { task.spawn(None, None) });
-            }
-            (Some((watch, _)), None) => watch.lease.gone().cancel(),
-            (None, _) => {}
-        }
-    }
-}
-
-pub(super) struct Watch {
-    pub(super) lease: Lease,
-    pub(super) line: Contenders,
-    pub(super) options: Options,
-    pub(super) since: Instant,
-    /// As the grant left it.
-    pub(super) record: Option<StoredRecord>,
-    /// The work was told to stop, and so were the metrics.
-    pub(super) is_told: AtomicBool,
-    pub(super) _in_use: LockUse,
-}
-
-impl Watch {
-    /// Once.
-    pub(super) fn tell_stopping(&self, reason: &StopReason) {
-        // A holder that gives it back by itself knows.
-        if self.is_told.swap(true, Ordering::Relaxed) || *reason == StopReason::Released {
-            return;
-        }
-        tell!(info, &self.lease, %reason, "signalled to stop");
-        self.count(|metrics| metrics.on_stopping(self.lease.path(), reason));
-    }
-
-    /// A panic in the metrics must not end this task: the znode would stay.
-    pub(super) fn count(&self, tell: impl FnOnce(&dyn Metrics)) {
-        if let Some(metrics) = &self.options.metrics {
-            let told = catch_unwind(AssertUnwindSafe(|| tell(metrics.as_ref())));
-            if told.is_err() {
-                tracing::error!(path = self.lease.path(), "a metrics callback panicked");
-            }
-        }
     }
 }

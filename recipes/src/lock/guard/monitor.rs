@@ -7,11 +7,11 @@ use quorate_client::watch::Watcher;
 use quorate_client::{EventType, Reason, SessionState};
 use tokio::time::Instant;
 
-use crate::lock::guard::handle::Watch;
+use crate::lock::guard::watch::Watch;
+use crate::lock::layout::request;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::lease::handle::Transfer;
 use crate::lock::rules::timing::Phase;
-use crate::lock::wait_queue::revocation;
 use crate::shared::directory::Kind;
 
 /// Retry periods from one look at a znode to the next while a watch tells of its changes. It does not tell of another
@@ -175,7 +175,7 @@ impl Watch {
         };
         if let Ok((data, stat)) = &read
             && self.line.kind == Kind::Election
-            && (revocation::revoked(data).is_some() || revocation::takes_over_from(data).is_some())
+            && (request::revoked(data).is_some() || request::takes_over_from(data).is_some())
         {
             // Other libraries show this data as the leader's identity. Clients of release 0.2.0 write requests here.
             let restore = lease.client().set(lease.node(), lease.identity());
@@ -188,8 +188,8 @@ impl Watch {
             }
             Ok((data, stat)) => Look::Ours {
                 watch: watcher,
-                stop: revocation::revoked(&data),
-                transfer: revocation::transferred(&data).map(|to| Transfer {
+                stop: request::revoked(&data),
+                transfer: request::transferred(&data).map(|to| Transfer {
                     to,
                     version: stat.version,
                 }),

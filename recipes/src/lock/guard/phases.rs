@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Error;
 use crate::lock::guard::hand_over;
-use crate::lock::guard::handle::{Order, Watch, tell};
+use crate::lock::guard::watch::{Order, Watch, tell};
 use crate::lock::layout::cause::Cause;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::wait_queue::successor::Next;

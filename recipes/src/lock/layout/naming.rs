@@ -6,6 +6,7 @@
 //! depends on the [`Naming`] that we choose. Any other numbered child may be a contender from an
 //! unknown library: see [`Child`].
 
+use crate::lock::layout::mark::{is_hexadecimal, split_mark};
 use crate::lock::layout::{companion, latch_key};
 use crate::shared::directory::Kind;
 use crate::shared::mark::is_mark;
@@ -75,12 +76,6 @@ pub(crate) fn goes_ahead(name: &str) -> bool {
     split_mark(name).is_some_and(|(_, rest)| rest.starts_with(AHEAD))
 }
 
-/// Splits one of this crate's names after `_c_MARK-`.
-pub(crate) fn split_mark(name: &str) -> Option<(&str, &str)> {
-    let (digits, rest) = name.strip_prefix("_c_")?.split_once('-')?;
-    is_hexadecimal(digits, 32).then(|| name.split_at(name.len() - rest.len()))
-}
-
 /// A child of the directory, classified by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Child {
@@ -121,10 +116,6 @@ impl Child {
             _ => Self::Stranger,
         }
     }
-}
-
-fn is_hexadecimal(text: &str, digits: usize) -> bool {
-    text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn ends_in_uuid(name: &str) -> bool {
@@ -251,6 +242,14 @@ pub(crate) fn prefix(kind: Kind, naming: Naming, role: Role, session: i64) -> St
         (Naming::Kazoo, Role::Shared) => "__rlock__".to_owned(),
         (Naming::Kazoo, Role::Exclusive) => "__lock__".to_owned(),
         (Naming::JavaRecipe, _) => format!("x-{session}-"),
+    }
+}
+
+/// Returns the text between a companion's mark and its number.
+pub(crate) fn companion_prefix(role: Role) -> &'static str {
+    match role {
+        Role::Shared => companion::SHARED,
+        _ => companion::EXCLUSIVE,
     }
 }
 

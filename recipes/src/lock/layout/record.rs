@@ -5,7 +5,7 @@
 
 use std::time::SystemTime;
 
-use quorate_client::{Client, Zxid};
+use quorate_client::{Stat, Zxid};
 use serde::{Deserialize, Serialize};
 
 use crate::lock::layout::cause::Cause;
@@ -77,7 +77,7 @@ pub(crate) struct Tenure {
     /// The leader's configured rank.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rank: Option<String>,
-    /// A request to the leader, in the format of [`revocation`](crate::lock::wait_queue::revocation).
+    /// A request to the leader, in the format of [`request`](crate::lock::layout::request).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) request: Option<String>,
     /// A [`Cause::code`].
@@ -211,9 +211,26 @@ impl Record {
     }
 }
 
-/// The client's wall clock, as people read it.
-pub(crate) fn wall_time(client: &Client) -> String {
-    humantime::format_rfc3339_micros(client.clock().wall()).to_string()
+/// A record as it was read or written.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredRecord {
+    pub(crate) record: Record,
+    pub(crate) stat: Stat,
+}
+
+impl StoredRecord {
+    pub(crate) fn token(&self) -> FencingToken {
+        self.record.token(self.stat.mzxid)
+    }
+
+    /// Returns true if this record does not prevent a grant by the creation of a znode at `created`.
+    pub(crate) fn admits(&self, created: FencingToken) -> bool {
+        // Without a record, the servers and `quorate who` would not recognize the holder's library.
+        self.stat.data_length > 0
+            && !self.record.is_taken()
+            && !self.record.has_lock_delay
+            && FencingToken::of(self.stat.mzxid) < created
+    }
 }
 
 #[cfg(test)]

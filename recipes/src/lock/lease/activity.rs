@@ -1,6 +1,5 @@
 //! Tracks what may still be running under a lease: the parts of its work, and the owner of its guard.
 
-use std::slice;
 use std::sync::{Arc, Weak};
 
 use parking_lot::MutexGuard;
@@ -9,7 +8,6 @@ use tokio::sync::futures::Notified;
 
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::lease::handle::{Lease, Owner};
-use crate::lock::lease::work;
 use crate::lock::rules::tracker::{Ending, Moment, PartId, Tracker};
 
 impl Lease {
@@ -28,11 +26,6 @@ impl Lease {
         };
         let alive = group.iter().filter_map(Weak::upgrade);
         alive.map(|inner| Self { inner }).collect()
-    }
-
-    /// Runs the closure of a `run` method while the lock is held. See [`work::run`].
-    pub(crate) async fn run<F: Future>(&self, work: impl FnOnce() -> F) -> Option<F::Output> {
-        work::run(slice::from_ref(self), work, self.inner.over.cancelled()).await
     }
 
     /// Whether somebody may still be at work: a closure, a task, or the owner of the guard.

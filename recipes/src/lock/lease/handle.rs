@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::lock::layout::cause::Cause;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::layout::token::FencingToken;
-use crate::lock::options::Overrun;
+use crate::lock::rules::policy::Overrun;
 use crate::lock::rules::progress::Progress;
 use crate::lock::rules::timing::Schedule;
 use crate::lock::rules::tracker::Tracker;

@@ -6,5 +6,6 @@ pub(crate) mod handle;
 pub(crate) mod leadership;
 pub(crate) mod lifecycle;
 pub(crate) mod nesting;
+pub(crate) mod tasks;
 pub(crate) mod watchdog;
 pub(crate) mod work;

@@ -9,7 +9,7 @@ use quorate_client::Client;
 use crate::Error;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::lease::handle::Lease;
-use crate::lock::multi_lock::first_of;
+use crate::shared::waiting::first_of;
 
 thread_local! {
     /// The leases whose work this thread is executing, outermost first.

@@ -14,8 +14,8 @@ use quorate_client::{LeaseInstant, SessionState};
 use crate::Error;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::lease::handle::{Lease, WeakLease};
-use crate::lock::options::Overrun;
 use crate::lock::rules::grace::Grace;
+use crate::lock::rules::policy::Overrun;
 use crate::lock::rules::timing::Phase;
 
 /// The exit code of the libraries for other languages, and of `quorate lock` after a loss.

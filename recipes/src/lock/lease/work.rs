@@ -14,8 +14,8 @@ use tracing::Instrument;
 
 use crate::lock::lease::handle::Lease;
 use crate::lock::lease::nesting;
-use crate::lock::multi_lock::first_of;
 use crate::lock::rules::tracker::{Ending, Kind, PartId, Poller, Running};
+use crate::shared::waiting::first_of;
 
 /// One part of the work. It keeps its locks taken until it is dropped.
 struct Part {

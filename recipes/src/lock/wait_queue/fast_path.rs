@@ -18,35 +18,17 @@ use tracing::Instrument as _;
 
 use crate::Error;
 use crate::lock::layout::naming::{Naming, Parsed, Role};
-use crate::lock::layout::record::{Record, wall_time};
+use crate::lock::layout::record::{Record, StoredRecord};
 use crate::lock::layout::token::FencingToken;
-use crate::lock::wait_queue::contenders::{Candidate, Contenders, Place};
-use crate::lock::wait_queue::grant::{StoredRecord, rounded_up};
+use crate::lock::rules::position::Candidate;
+use crate::lock::wait_queue::contenders::Contenders;
+use crate::lock::wait_queue::grant::{rounded_up, wall_time};
+use crate::lock::wait_queue::place::{FirstLook, Place};
 use crate::shared::directory::{self, Lifetime};
 use crate::shared::sequence::Number;
 
 /// Stands in the record for the znode of a holder that may have been lost before it could write the record.
 const UNRECORDED: &str = "unrecorded";
-
-/// What the reads behind a contender's create have found. The list has that contender.
-#[derive(Debug)]
-pub(crate) struct FirstLook {
-    pub(crate) candidates: Vec<Candidate>,
-    /// The lock's stat at the moment of the list.
-    pub(crate) listed: Stat,
-    pub(crate) record: StoredRecord,
-}
-
-impl StoredRecord {
-    /// Returns true if this record does not prevent a grant by the creation of a znode at `created`.
-    pub(crate) fn admits(&self, created: FencingToken) -> bool {
-        // Without a record, the servers and `quorate who` would not recognize the holder's library.
-        self.stat.data_length > 0
-            && !self.record.is_taken()
-            && !self.record.has_lock_delay
-            && FencingToken::of(self.stat.mzxid) < created
-    }
-}
 
 impl Contenders {
     /// Like [`Contenders::join`], and reads the lock in the same round trip. Returns `None` if that has not created a znode, and

@@ -15,18 +15,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{Committed, Outcome, Reason, SessionId, Stat, Zxid};
+use quorate_client::{Client, Committed, Outcome, Reason, SessionId, Stat, Zxid};
 
 use crate::Error;
 use crate::lock::layout::cause::Cause;
 use crate::lock::layout::rank::Rank;
-use crate::lock::layout::record::{Record, wall_time};
+use crate::lock::layout::record::{Record, StoredRecord};
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::layout::token::FencingToken;
 use crate::lock::lease::handle::Lease;
-use crate::lock::wait_queue::contenders::{Contenders, Place};
+use crate::lock::wait_queue::contenders::Contenders;
+use crate::lock::wait_queue::place::Place;
 use crate::lock::wait_queue::successor::Next;
-use crate::shared::directory::{Kind, refuse_strangers};
+use crate::shared::directory::Kind;
 use crate::shared::retry::Retry;
 
 /// Maximum attempts to write the record while it keeps changing. Only holders and operators write
@@ -38,19 +39,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The reason recorded for a holder that disappeared without releasing.
 const LOST: &str = "it was lost";
 
-/// A record as it was read or written.
-#[derive(Clone, Debug)]
-pub(crate) struct StoredRecord {
-    pub(crate) record: Record,
-    pub(crate) stat: Stat,
-}
-
-impl StoredRecord {
-    pub(crate) fn token(&self) -> FencingToken {
-        self.record.token(self.stat.mzxid)
-    }
-}
-
 /// Transaction indexes of the operation on the holder's znode and of the record write.
 const CHECK: usize = 0;
 const SET: usize = 1;
@@ -58,27 +46,6 @@ const SET: usize = 1;
 const NEXT: usize = 2;
 
 impl Contenders {
-    /// Reads the directory's record. Returns `None` if the directory does not exist.
-    pub(crate) async fn read_record(&self) -> Result<Option<StoredRecord>, Error> {
-        self.seen(self.client.get(&self.path).await)
-    }
-
-    /// Parses the record from the result of reading the directory's znode.
-    pub(crate) fn seen(
-        &self,
-        read: Result<(Bytes, Stat), quorate_client::Error>,
-    ) -> Result<Option<StoredRecord>, Error> {
-        match read {
-            Ok((data, stat)) => {
-                refuse_strangers(&self.path, &data, self.kind)?;
-                let record = Record::parse(self.kind, &data);
-                Ok(Some(StoredRecord { record, stat }))
-            }
-            Err(error) if error.is(Reason::NoNode) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
     /// Records `place` as the holder.
     ///
     /// Cancel safe: dropping the place deletes the znode, and the grant with it.
@@ -457,4 +424,9 @@ fn is_passing(error: &Error) -> bool {
 
 pub(crate) fn rounded_up(span: Duration) -> u64 {
     span.as_secs() + u64::from(span.subsec_nanos() > 0)
+}
+
+/// The client's wall clock, as people read it.
+pub(crate) fn wall_time(client: &Client) -> String {
+    humantime::format_rfc3339_micros(client.clock().wall()).to_string()
 }

@@ -9,12 +9,13 @@ use std::time::SystemTime;
 use tokio::time::timeout;
 
 use crate::Error;
-use crate::lock::election::transfer::ask;
 use crate::lock::layout::cause::Cause;
+use crate::lock::layout::mark::is_ours;
 use crate::lock::layout::rank::Rank;
 use crate::lock::layout::record::Record;
-use crate::lock::wait_queue::contenders::{Contenders, Place};
-use crate::lock::wait_queue::revocation::is_ours;
+use crate::lock::wait_queue::contenders::Contenders;
+use crate::lock::wait_queue::place::Place;
+use crate::lock::wait_queue::take_over::ask;
 use crate::lock::wait_queue::view::Contender;
 
 /// Bounds the time without a leader when standbys do not respond. Later ones get leadership by a hand-over.

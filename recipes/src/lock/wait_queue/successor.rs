@@ -9,9 +9,11 @@ use bytes::Bytes;
 use quorate_client::Stat;
 use quorate_client::operation::Sent;
 
+use crate::lock::layout::mark::is_ours;
 use crate::lock::layout::naming::Role;
-use crate::lock::wait_queue::contenders::{Candidate, Contenders};
-use crate::lock::wait_queue::revocation::{is_asked, is_ours};
+use crate::lock::layout::request::is_asked;
+use crate::lock::rules::position::Candidate;
+use crate::lock::wait_queue::contenders::Contenders;
 use crate::shared::directory::Kind;
 
 /// The next in line, as its name shows it.

@@ -5,11 +5,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorate_client::{Reason, SessionId, Stat};
 
 use crate::Error;
+use crate::lock::layout::mark::is_ours;
 use crate::lock::layout::naming::{self, Role};
+use crate::lock::layout::record::StoredRecord;
+use crate::lock::layout::request::{self, is_asked};
 use crate::lock::layout::token::FencingToken;
-use crate::lock::wait_queue::contenders::{Candidate, Contenders, in_order};
-use crate::lock::wait_queue::grant::StoredRecord;
-use crate::lock::wait_queue::revocation::{self, is_asked, revoke_holder};
+use crate::lock::rules::position::{Candidate, in_order};
+use crate::lock::wait_queue::contenders::Contenders;
+use crate::lock::wait_queue::revocation::revoke_holder;
 use crate::shared::directory::Kind;
 use crate::shared::sequence::Number;
 
@@ -124,7 +127,7 @@ impl Contenders {
     ) -> Option<FencingToken> {
         let created = FencingToken::of(stat.czxid);
         // go-zookeeper has the same names, but stores no identity.
-        let is_ours = revocation::is_ours(&holder.name) && !data.is_empty();
+        let is_ours = is_ours(&holder.name) && !data.is_empty();
         let is_lock = matches!(self.kind, Kind::Lock | Kind::ReadWriteLock);
         (is_lock && is_ours && seen?.admits(created)).then_some(created)
     }
@@ -185,9 +188,8 @@ impl Contenders {
         holders: Vec<Candidate>,
         reason: &str,
     ) -> Result<bool, Error> {
-        let (revocable, others): (Vec<_>, Vec<_>) = holders
-            .iter()
-            .partition(|it| revocation::may_obey(&it.name));
+        let (revocable, others): (Vec<_>, Vec<_>) =
+            holders.iter().partition(|it| request::may_obey(&it.name));
         if let ([], [other, ..]) = (&*revocable, &*others) {
             let znode = self.child(&other.name);
             return Err(Error::NotRevocable { znode });
