@@ -6,9 +6,9 @@ use parking_lot::MutexGuard;
 use quorate_client::LeaseInstant;
 use tokio::sync::futures::Notified;
 
-use crate::lock::layout::stop_reason::StopReason;
-use crate::lock::lease::handle::{Lease, Owner};
-use crate::lock::rules::tracker::{Ending, Moment, PartId, Tracker};
+use crate::lock::lease::handle::Lease;
+use crate::lock::rules::lease_state::{LeaseState, Owner};
+use crate::lock::rules::tracker::{Ending, PartId, Tracker};
 
 impl Lease {
     /// Makes work under any of these leases keep all of their locks.
@@ -84,13 +84,8 @@ impl Lease {
         select: impl FnOnce(&Tracker) -> Vec<PartId>,
     ) -> usize {
         self.look();
-        // A lease that has ended for a missed progress deadline still has its lock, until its session is in doubt.
-        let is_alive = self.inner.client.lease_of(self.inner.session).is_some()
-            && !self.deadline().remaining().is_zero();
-        let (now, over) = (self.inner.client.clock().lease_now(), self.over());
-        let loss = over.clone().filter(StopReason::is_loss);
-        let loss = loss.or((!is_alive).then_some(StopReason::SessionOver));
-        let (at, mut tracker) = (Moment { now, over, loss }, self.tracker());
+        let at = self.update(LeaseState::moment);
+        let mut tracker = self.tracker();
         let ids = select(&tracker);
         for id in &ids {
             tracker.end(*id, ending, &at);
@@ -105,10 +100,7 @@ impl Lease {
         if self.is_held() || self.is_kept() {
             return;
         }
-        let mut state = self.inner.state.lock();
-        let is_first = !std::mem::replace(&mut state.has_reported_overrun, true);
-        let reason = state.over.clone().filter(|_| is_first);
-        drop(state);
+        let reason = self.inner.state.lock().on_overrun();
         if let Some(reason) = reason {
             tracing::warn!(path = self.path(), %reason, "work was still running after its lease had ended");
         }

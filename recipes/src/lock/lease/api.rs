@@ -90,8 +90,8 @@ impl Lease {
         loop {
             let phase = self.look();
             let mut state = self.inner.state.lock();
-            let (Phase::Held { left }, None) = (phase, &state.stop) else {
-                return state.stop.clone();
+            let (Phase::Held { left }, None) = (phase, state.stop_reason()) else {
+                return state.stop_reason().cloned();
             };
             let rest = until.remaining();
             if rest.is_zero() {
@@ -108,9 +108,8 @@ impl Lease {
     /// Call it from the work itself, after each step, and not from a timer. It sends no request. It has no effect without
     /// a deadline, or once the deadline has passed.
     pub fn report_progress(&self) {
-        if let Some(progress) = &mut self.inner.state.lock().progress {
-            progress.report(self.inner.client.clock().lease_now());
-        }
+        let mut state = self.inner.state.lock();
+        state.on_progress(self.inner.client.clock().lease_now());
     }
 
     /// Signals the work to stop, with a reason that appears in the lock's history. The lock is released as usual, once the
@@ -136,8 +135,7 @@ impl Lease {
 
     /// Returns the reason for the stop signal, or `None` if there has been none.
     pub fn stop_reason(&self) -> Option<StopReason> {
-        let state = self.inner.state.lock();
-        state.stop.clone().or_else(|| state.over.clone())
+        self.inner.state.lock().stop_reason().cloned()
     }
 
     /// Waits until the lock is no longer held and returns the reason. [`StopReason::is_loss`]

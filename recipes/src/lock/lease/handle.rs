@@ -1,7 +1,4 @@
-//! The lease of a holder: a token, a deadline, and the signal to stop.
-//!
-//! This file has the shared state. `api` has the methods that work calls, `lifecycle` decides when the lease stops and
-//! ends, `activity` tracks what is still running under it, and `leadership` has what only elections use.
+//! The [`Lease`] type, and the state that its clones share.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
@@ -12,11 +9,9 @@ use quorate_client::{Client, LeaseInstant, SessionId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::lock::layout::cause::Cause;
-use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::layout::token::FencingToken;
+use crate::lock::rules::lease_state::LeaseState;
 use crate::lock::rules::policy::Overrun;
-use crate::lock::rules::progress::Progress;
 use crate::lock::rules::timing::Schedule;
 use crate::lock::rules::tracker::Tracker;
 
@@ -55,15 +50,17 @@ pub(super) struct Inner {
     pub(super) cancelled_work_hold: Option<Duration>,
     /// The shutdown token of an election or job.
     pub(super) shutdown: Option<CancellationToken>,
-    pub(super) state: Mutex<State>,
+    pub(super) state: Mutex<LeaseState>,
     /// Wakes threads when the work is signalled to stop.
     pub(super) changed: Condvar,
-    /// Told to stop.
+    /// Cancelled once `state` has a reason to stop.
     pub(super) stopping: CancellationToken,
-    /// Held no more.
+    /// Cancelled once `state` is over.
     pub(super) over: CancellationToken,
     pub(super) tracker: Mutex<Tracker>,
     pub(super) part_ended: Notify,
+    /// How long a leader that has stepped down waits before it campaigns again.
+    pub(super) hold_off: Mutex<Option<Duration>>,
     pub(super) handing_over: Arc<tokio::sync::Mutex<()>>,
     /// The last request to hand over that was read.
     pub(super) transfer: tokio::sync::watch::Sender<Option<Transfer>>,
@@ -81,38 +78,6 @@ pub(crate) struct Transfer {
     pub(crate) to: String,
     /// The version of the znode, on which the answer depends.
     pub(crate) version: i32,
-}
-
-#[derive(Debug)]
-pub(super) struct State {
-    /// No server ends the session before.
-    pub(super) end: LeaseInstant,
-    /// Proofs of the session no longer count: the znode may not be ours any more.
-    pub(super) frozen: bool,
-    /// The first reason to stop.
-    pub(super) stop: Option<StopReason>,
-    /// The cause that came with `stop`, if it is more specific.
-    pub(super) cause: Option<Cause>,
-    /// Why it is held no more.
-    pub(super) over: Option<StopReason>,
-    /// How long the holder wants to stand back after it.
-    pub(super) hold_off: Option<Duration>,
-    pub(super) progress: Option<Progress>,
-    pub(super) owner: Owner,
-    /// The lease has ended because the client is being closed, and not because the lock was in doubt.
-    pub(super) is_closed: bool,
-    pub(super) has_reported_overrun: bool,
-}
-
-/// Who has the guard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Owner {
-    /// The program, whose work cannot be seen and counts as running.
-    Program { since: LeaseInstant },
-    /// A recipe: a `run` method, whose work is tracked, or a `MultiLock` that is waiting for its other locks.
-    Recipe,
-    /// The guard was dropped or released.
-    Gone,
 }
 
 impl fmt::Debug for Lease {
@@ -146,19 +111,12 @@ pub(crate) struct Granted {
 impl Lease {
     pub(crate) fn new(granted: Granted) -> Self {
         let now = granted.client.clock().lease_now();
-        let progress = |deadline| Progress::new(deadline, &granted.schedule, now);
-        let state = State {
-            progress: granted.progress_deadline.map(progress),
-            end: granted.end,
-            frozen: false,
-            stop: None,
-            cause: None,
-            over: None,
-            hold_off: None,
-            owner: Owner::Program { since: now },
-            is_closed: false,
-            has_reported_overrun: false,
-        };
+        let state = LeaseState::new(
+            granted.schedule,
+            granted.end,
+            granted.progress_deadline,
+            now,
+        );
         Self {
             inner: Arc::new(Inner {
                 client: granted.client,
@@ -178,6 +136,7 @@ impl Lease {
                 over: CancellationToken::new(),
                 tracker: Mutex::default(),
                 part_ended: Notify::new(),
+                hold_off: Mutex::default(),
                 handing_over: Arc::default(),
                 transfer: tokio::sync::watch::Sender::default(),
                 gone: CancellationToken::new(),

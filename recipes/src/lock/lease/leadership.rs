@@ -7,11 +7,11 @@ use crate::lock::lease::handle::{Lease, Transfer};
 
 impl Lease {
     pub(crate) fn set_hold_off(&self, hold_off: Duration) {
-        self.inner.state.lock().hold_off = Some(hold_off);
+        *self.inner.hold_off.lock() = Some(hold_off);
     }
 
     pub(crate) fn hold_off(&self) -> Option<Duration> {
-        self.inner.state.lock().hold_off
+        *self.inner.hold_off.lock()
     }
 
     /// Locked during a transfer.
