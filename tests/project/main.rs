@@ -2,5 +2,7 @@
 
 mod apt_guard;
 mod cli_layers;
+mod layers;
+mod lock_layers;
 mod manual;
 mod release;

@@ -1,5 +1,19 @@
 //! Leader election.
 
+// Each module uses only those before it.
+//
+// | Module | Purpose |
+// | --- | --- |
+// | `run_error` | The error of the `run` methods. |
+// | `health` | The liveness of a candidate. |
+// | `observe` | Follows the leaders without campaigning. |
+// | `transfer` | Hands leadership to a named candidate. |
+// | `term` | The `Term` type. |
+// | `transfer_task` | Serves the requests to a leader. |
+// | `leadership` | The `Leadership` type. |
+// | `handle` | The `Election` type. |
+// | `run` | The `run` methods. |
+
 mod handle;
 mod health;
 mod leadership;

@@ -1,4 +1,4 @@
-//! Guards, and the task that watches over each.
+//! The [`Guard`] type, which starts the task that watches over a lease.
 //!
 //! The task watches the lease clock, the session and the holder's znode, and tells the work when to
 //! stop. It gives the lock back only after the work, and all that it has spawned, has ended. The owner of a guard
