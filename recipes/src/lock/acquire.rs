@@ -50,7 +50,7 @@ const HOLDER_READS: u32 = 20;
 /// - [`Error::LockDelay`], after [`Acquire::report_lock_delay`].
 /// - [`Error::OtherRecipe`] or [`Error::Foreign`] if the path does not belong to this recipe.
 /// - [`Error::Displaced`] or a session error if the place in the queue is lost, and either the
-///   policy is [`OnSessionLoss::Fail`](crate::OnSessionLoss::Fail) or no new session will follow.
+///   policy is [`OnSessionLoss::Fail`] or no new session will follow.
 /// - [`Error::InvalidArgument`] if the options conflict or the identity is a reserved word such as
 ///   `__REVOKE__`.
 /// - [`Error::Timing`] if the session timeout is too short for the timing settings.

@@ -79,7 +79,7 @@ pub enum Compat {
 /// - The closure is signalled to stop if the session is unconfirmed for two thirds of its timeout,
 ///   if a client requests a step-down, or if leadership is transferred. It is dropped before the
 ///   session can expire.
-/// - Leadership is released only after the closure and its [`Term::spawn`] and
+/// - Leadership is released only after the closure and its [`Term::spawn`](crate::Term::spawn) and
 ///   [`spawn_blocking`](crate::Lease::spawn_blocking) tasks have ended.
 /// - [`Election::run`] campaigns again after each term, until the closure returns without having
 ///   been signalled to stop or the election is shut down. To continue after a session expiry, build

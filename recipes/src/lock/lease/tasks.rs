@@ -56,8 +56,8 @@ impl Lease {
 
     /// Runs blocking code on Tokio's blocking pool, tied to the lock. Use it in place of `tokio::task::spawn_blocking`.
     ///
-    /// The lock is released, and [`Client::close`] completes, only after `work` has returned, even if the handle is
-    /// dropped. The handle yields `None` if the lease had ended before `work` could start.
+    /// The lock is released, and [`Client::close`](quorate_client::Client::close) completes, only after `work` has returned,
+    /// even if the handle is dropped. The handle yields `None` if the lease had ended before `work` could start.
     ///
     /// A thread cannot be dropped, so `work` must check [`Lease::is_stopping`]. If it is still running when the lease
     /// ends, the process [exits](crate::Overrun).
