@@ -83,10 +83,6 @@ impl EnsembleView for Consensus {
         self.leadership.candidacy.is_draining()
     }
 
-    fn has_kv(&self) -> bool {
-        self.replica.handshake_facts().has_kv()
-    }
-
     fn is_full(&self) -> bool {
         !self.log.has_space()
     }

@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use quorate_ports::reserve_port;
 use quorate_state::{Action, State};
 use tempfile::TempDir;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Consensus;
 use crate::bootstrap::contact::formation::FormationError;
@@ -450,6 +450,18 @@ async fn a_vote_request_reaches_only_the_data_directory_that_it_names() {
     ));
 }
 
+/// Responds to status requests at the address of server `id`, as an empty server with run 1, until the guard is dropped.
+fn serve_status_as(ensemble: &Ensemble, id: usize) -> (Arc<dyn PeerPolicy>, DropGuard) {
+    let (server, lines) = (id as u64, ServerLines::new(&ensemble.config(id).members));
+    let policy: Arc<dyn PeerPolicy> = Arc::new(PeerAdmission::new(server, 1, &lines, None));
+    let address = lines.addresses()[&server][0].parse().unwrap();
+    let port = PeerPort::<Consensus>::new(Arc::clone(&policy), server, Links::default());
+    let listener = SystemNetwork.listen(address, BACKLOG).unwrap();
+    let stop = CancellationToken::new();
+    tokio::spawn(Arc::new(port).serve(listener, stop.clone()));
+    (policy, stop.drop_guard())
+}
+
 /// A server repeats its rejoin request until it gets a response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_rejoin_request_is_idempotent() {
@@ -460,12 +472,13 @@ async fn repeated_rejoin_request_is_idempotent() {
     let leader = a_leader_among(&servers).await;
     let known = until(leader, |leader| leader.known_incarnation(server)).await;
     expiring(leader, server).await;
+    let (_policy, _stop) = serve_status_as(&ensemble, id);
     let asks = async |incarnation| {
         let rejoin = Rejoin {
             cluster: leader.ensemble_id(),
             server,
             incarnation,
-            run: None,
+            run: Some(1),
         };
         leader
             .membership
@@ -494,18 +507,7 @@ async fn rejoin_is_retried_with_a_higher_incarnation_if_a_newer_one_is_recorded(
     let known = until(leader, |leader| leader.known_incarnation(server)).await;
     expiring(leader, server).await;
     let lines = ServerLines::new(&ensemble.config(id).members);
-    let peer_admission = Arc::new(PeerAdmission::new(server, 1, &lines, None));
-    let policy: Arc<dyn PeerPolicy> = Arc::<PeerAdmission>::clone(&peer_admission);
-    let address = lines.addresses()[&server][0].parse().unwrap();
-    let port = Arc::new(PeerPort::<Consensus>::new(
-        Arc::clone(&policy),
-        server,
-        Links::default(),
-    ));
-    let listener = SystemNetwork.listen(address, BACKLOG).unwrap();
-    let stop = CancellationToken::new();
-    let _stop_at_the_end = stop.clone().drop_guard();
-    tokio::spawn(port.serve(listener, stop));
+    let (policy, _stop) = serve_status_as(&ensemble, id);
     let book = Arc::new(AddressBook::new(lines.addresses()));
     let applicant = Applicant {
         peers: &Peers::new(policy, Arc::new(SystemNetwork), book),

@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Health;
 use crate::peers::PeerError;
-use crate::raft::leadership::Leadership;
 use crate::replica::outbox::OutOfService;
 use crate::system::ticks::next_tick;
 
@@ -62,15 +61,6 @@ async fn test_connection(health: &Health, server: u64) -> u64 {
     if tested.is_err() {
         sleep(REPEAT_AFTER).await;
         tested = health.peers.test_connection(server).await;
-    }
-    if tested.is_ok() {
-        let term = match health.raft.leadership() {
-            Leadership::Mine { term } => Some(term),
-            Leadership::Other { leader, term } => (leader != server).then_some(term),
-            Leadership::Unknown => None,
-        };
-        let next_term = term.map(|term| term.saturating_add(1));
-        health.peers.renew_unmonitored_lanes(server, next_term);
     }
     // A peer that is down or paused fails every kind of request.
     let is_running = async || health.probe(server, &health.own_vitals()).await;

@@ -347,12 +347,6 @@ fn who_differs(
                     "server {} responded at the address of server {id}: check the addresses",
                     status.server
                 ),
-                Ok(status) if status.lines.is_none() => {
-                    format!(
-                        "server {id} runs an older release, which does not report its server.N \
-                         lines: upgrade it"
-                    )
-                }
                 Ok(_) => format!(
                     "server {id} is running with different server.N lines from this server: \
                      determine which are correct, then fix and restart only the servers with \

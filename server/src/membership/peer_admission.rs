@@ -23,8 +23,7 @@ use crate::bootstrap::contact::exchange::Exchange;
 use crate::bootstrap::contact::formation::TWO_ENSEMBLES;
 use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::peers::wire::{
-    Founding, History, Probe, Probed, ServerStatus, Standing, StatusAsked, VERSIONS,
-    ZookeeperHistory,
+    Founding, History, ServerStatus, Standing, StatusAsked, ZookeeperHistory,
 };
 use crate::peers::{PeerIdentity, PeerPolicy, Refusal, RefusalCode, StatusExtension};
 use crate::raft::types::Membership;
@@ -76,10 +75,6 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
 
     /// Whether this server is moving its clients to peers before it is stopped.
     fn is_draining(&self) -> bool;
-    /// Whether the key-value store is open, which servers of earlier releases could not follow.
-    fn has_kv(&self) -> bool {
-        false
-    }
 
     /// Whether the log's disk is full.
     fn is_full(&self) -> bool {
@@ -353,51 +348,23 @@ impl PeerPolicy for PeerAdmission {
         }
     }
 
-    fn versions(&self) -> (u16, u16) {
-        const FIRST_WITH_KV: u16 = 2;
-        match self.view().is_some_and(|view| view.has_kv()) {
-            true => (FIRST_WITH_KV, VERSIONS.1),
-            false => VERSIONS,
-        }
-    }
-
     fn status_extension(&self) -> Option<StatusExtension> {
         Some(StatusExtension(Arc::clone(&self.exchange) as _))
     }
 
     fn on_refused(&self, server: u64, refusal: &Refusal) {
-        use RefusalCode::{Cluster, Starting, Stranger, WrongServer};
+        use RefusalCode::{Cluster, Starting, Stranger, Version, WrongServer};
         if matches!(refusal.code, Starting | Stranger | Cluster)
             && let Some(cluster) = self.exchange.cluster()
         {
             cluster.rollback.on_refused(server);
         }
         // That server may know whether this ensemble was replaced. A successor may have numbered
-        // its servers differently.
-        if matches!(refusal.code, Cluster | WrongServer)
+        // its servers differently, and an old release checks the version before the ensemble.
+        if matches!(refusal.code, Cluster | WrongServer | Version)
             && let Some(view) = self.view()
         {
             view.on_rival(server);
-        }
-    }
-
-    fn probed(&self, probe: Probe) -> Probed {
-        let status = self.status(StatusAsked {
-            server: probe.server,
-            ..StatusAsked::default()
-        });
-        Probed {
-            cluster: status.cluster,
-            server: status.server,
-            run: status.run,
-            // A server of the first release would otherwise bootstrap an ensemble on its own, with
-            // an id that its peers do not have.
-            standing: match status.standing {
-                Standing::New | Standing::Founding => Standing::Unsettled,
-                standing => standing,
-            },
-            known: status.known,
-            member: status.member,
         }
     }
 

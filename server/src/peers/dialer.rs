@@ -35,8 +35,8 @@ use super::names::{LookupFault, Names};
 use super::reports::LaneId;
 use super::traffic::{PeerTraffic, Traffic};
 use super::wire::{
-    self, FrameReader, FrameWriter, Kind, Lane, PeerIdentity, PeerRequest, PeerResponse, Probe,
-    Probed, Refusal, Rejoin, STATUS_BYTES_MAX, ServerStatus, StatusAsked,
+    self, FrameReader, FrameWriter, Kind, Lane, PeerIdentity, PeerRequest, PeerResponse, Refusal,
+    Rejoin, STATUS_BYTES_MAX, ServerStatus, StatusAsked,
 };
 use super::{AddressBook, PeerError, PeerPolicy};
 use crate::security::tls::PeerTls;
@@ -144,17 +144,6 @@ impl Peers {
         let link = self.find(server)?.link;
         let dialled = link.target().handshake(Lane::Heartbeat, 0).await;
         dialled.map(drop).map_err(|failure| failure.error)
-    }
-
-    /// Prepares the lanes to a peer of an earlier release for the next election. Without reports, an idle lane can die
-    /// unnoticed, and a release before 0.4.0 accepts writes only for the term of the handshake. `next_term` is `None` for the leader.
-    pub(crate) fn renew_unmonitored_lanes(&self, server: u64, next_term: Option<u64>) {
-        if let Ok(KnownPeer { link, .. }) = self.find(server) {
-            link.renew_if_unmonitored(LaneId::Heartbeat);
-            if next_term.is_some_and(|term| link.set_term(term)) {
-                link.renew_if_unmonitored(LaneId::Forward);
-            }
-        }
     }
 
     /// Returns the most severe fault, if any, in resolving the host names of `server`.
@@ -396,7 +385,7 @@ impl Peers {
     ///
     /// # Errors
     ///
-    /// [`PeerError`]; a server of the first release closes the connection.
+    /// [`PeerError`].
     pub async fn status(&self, server: u64, asked: StatusAsked) -> Result<ServerStatus, PeerError> {
         let (target, kinds) = (self.target(server), (Kind::StatusAsked, Kind::Status));
         let known = target.traffic.identity();
@@ -410,21 +399,6 @@ impl Peers {
             false => status,
             true => Err(target.unreachable(NOT_AT_REMEMBERED_ADDRESS)),
         }
-    }
-
-    /// The older form of [`Peers::status`], for servers of the first release.
-    ///
-    /// # Errors
-    ///
-    /// [`PeerError`].
-    pub async fn probe(&self, server: u64, probe: Probe) -> Result<Probed, PeerError> {
-        let opened = self.open_with(
-            server,
-            (Kind::Probe, Kind::Probed),
-            &probe,
-            HANDSHAKE_PATIENCE,
-        );
-        Ok(opened.await?.0)
     }
 
     /// Opens a connection with a request instead of a handshake. Returns the response and the connection.

@@ -1,6 +1,6 @@
 //! An extension of the status request, for servers that cannot complete a handshake because they share no ensemble yet.
 //!
-//! The request and the response each carry one more named field, which earlier releases ignore. A response can be followed by a
+//! The request and the response each carry one more named field. A response can be followed by a
 //! snapshot file. This module does not interpret the field.
 
 use std::fmt::Debug;
@@ -82,7 +82,7 @@ pub(super) async fn send_file(
 /// A peer's response to an extended status request.
 pub(crate) struct ExtendedStatus {
     pub(crate) status: ServerStatus,
-    /// `None` from an earlier release.
+    /// `None` if the peer has not understood the request.
     pub(crate) body: Option<Bytes>,
     pub(crate) file: Download,
 }

@@ -1,7 +1,7 @@
 //! Requests between servers that [`PeerRequest`](super::PeerRequest) has no variant for.
 //!
-//! The released message enums are exhaustive, so they gain no variants. A newer request is sent as a name and a body; the
-//! server declares its own in `messages.rs`. Bodies and responses are encoded with field names, so a later version can add a
+//! Such a request is sent as a name and a body, so that its types can belong to a higher layer: see
+//! `health/messages.rs`. Bodies and responses are encoded with field names, so a later version can add a
 //! field with `#[serde(default)]`. The request travels in an ordinary request frame: a server that does not know it responds
 //! with an error and keeps the connection.
 

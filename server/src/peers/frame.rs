@@ -40,15 +40,12 @@ const READ_BYTES_MIN: usize = 16 << 10;
 const SPARE_BYTES_MIN: usize = 2 << 10;
 
 const CHECKSUM_BYTES: usize = 4;
-/// The first protocol version with [`Framing::Checked`].
-const VERSION_WITH_CHECKSUMS: u16 = 3;
 
 /// Where the frames of a connection have their checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Framing {
-    /// No checksum: protocol versions 1 and 2.
-    Plain,
-    /// In the call number, before a version is agreed. Earlier releases send 0 there, and ignore it.
+enum Framing {
+    /// In the call number, before a version is agreed. Releases before 0.3.0 send 0 there, which is accepted so that they can be
+    /// refused with a reason.
     Opening,
     /// In four more bytes at the end of the frame. The length is followed by a checksum of its own, because a reader that
     /// trusted a damaged length would wait for bytes that may never come.
@@ -56,13 +53,6 @@ pub(super) enum Framing {
 }
 
 impl Framing {
-    pub(super) fn of_version(version: u16) -> Self {
-        match version {
-            VERSION_WITH_CHECKSUMS.. => Self::Checked,
-            _ => Self::Plain,
-        }
-    }
-
     /// Begins a frame, to which the caller appends its plain form. Returns its start.
     fn begin(self, out: &mut BytesMut) -> usize {
         let start = out.len();
@@ -76,7 +66,6 @@ impl Framing {
     fn seal(self, out: &mut BytesMut, start: usize) {
         let frame = &mut out[start..];
         match self {
-            Self::Plain => {}
             Self::Opening => {
                 let call = opening_checksum(frame[4], &frame[4 + HEAD_BYTES..]);
                 frame[5..4 + HEAD_BYTES].copy_from_slice(&call.to_be_bytes());
@@ -92,16 +81,13 @@ impl Framing {
         }
     }
 
-    /// Verifies and removes the checksum of a frame that begins with its kind. Returns false if the frame is damaged.
+    /// Verifies a frame that begins with its kind, and removes its trailing checksum. Returns false if the frame is damaged.
     fn open(self, frame: &mut BytesMut) -> bool {
         match self {
-            Self::Plain => true,
             Self::Opening => {
                 let expected = opening_checksum(frame[0], &frame[HEAD_BYTES..]);
-                let call = &mut frame[1..HEAD_BYTES];
-                let is_intact = *call == [0; 8] || *call == expected.to_be_bytes();
-                call.fill(0);
-                is_intact
+                let call = &frame[1..HEAD_BYTES];
+                call == [0; 8] || call == expected.to_be_bytes()
             }
             Self::Checked => {
                 let (rest, checksum) = frame.split_at(frame.len() - CHECKSUM_BYTES);
@@ -130,15 +116,14 @@ pub enum Kind {
     Hello = 1,
     Welcome = 2,
     Refused = 3,
+    /// The status request of protocol version 1, which is refused. Its response was kind 5.
     Probe = 4,
-    Probed = 5,
     Rejoin = 8,
     StatusAsked = 9,
     Status = 10,
     /// The request failed, with the reason as text.
     Failed = 6,
-    /// The request is still in progress. From protocol version 4, also a progress report or the
-    /// claim of a lane.
+    /// A progress report, the claim of a lane, or a sign that a snapshot or a rejoin is still in progress.
     Busy = 7,
 
     Append = 16,
@@ -162,12 +147,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 24] = [
         Self::Hello,
         Self::Welcome,
         Self::Refused,
         Self::Probe,
-        Self::Probed,
         Self::Rejoin,
         Self::StatusAsked,
         Self::Status,
@@ -231,7 +215,7 @@ impl From<WireError> for io::Error {
 #[derive(Debug)]
 pub struct Frame {
     pub kind: Kind,
-    /// The number of the request; for [`Kind::Forward`], the term, or 0.
+    /// The number of the request; for [`Kind::Forward`], the term; before the handshake, the checksum or 0.
     pub call: u64,
     pub body: BytesMut,
 }
@@ -325,15 +309,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             io,
             buffer: BytesMut::new(),
             limit: HANDSHAKE_BYTES_MAX,
-            framing: Framing::Plain,
+            framing: Framing::Opening,
             traffic: None,
             progress: None,
             read_bytes: 0,
         }
-    }
-
-    pub(super) fn set_framing(&mut self, framing: Framing) {
-        self.framing = framing;
     }
 
     /// Counts the bytes that are read from now on.
@@ -371,8 +351,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.limit = bytes;
     }
 
-    /// Raises the frame size limit to its maximum, and restarts the count of received bytes.
+    /// Switches to the framing of a lane, raises the frame size limit to its maximum, and restarts the count of received bytes.
     pub fn handshake_done(&mut self) {
+        self.framing = Framing::Checked;
         (self.limit, self.read_bytes) = (FRAME_BYTES_MAX, self.buffer.len() as u64);
     }
 
@@ -437,7 +418,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 Some(checksum) if checksum == length_checksum(length) => CHECKSUM_BYTES,
                 Some(_) => return Err(damaged()),
             },
-            Framing::Plain | Framing::Opening => 0,
+            Framing::Opening => 0,
         };
         let (length, limit) = (length as usize, self.limit + 2 * checksum_bytes);
         if length > limit {
@@ -489,7 +470,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Self {
             io,
             buffer: BytesMut::new(),
-            framing: Framing::Plain,
+            framing: Framing::Opening,
             traffic: None,
             written_bytes: 0,
         }
@@ -499,9 +480,9 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         &self.io
     }
 
-    /// Sets the framing of the frames that are queued from now on.
-    pub(super) fn set_framing(&mut self, framing: Framing) {
-        self.framing = framing;
+    /// Switches to the framing of a lane, for the frames that are queued from now on.
+    pub fn handshake_done(&mut self) {
+        self.framing = Framing::Checked;
     }
 
     /// Counts the bytes that are written from now on.
@@ -550,11 +531,6 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         self.buffer.put_slice(body);
         self.framing.seal(&mut self.buffer, start);
         Ok(())
-    }
-
-    /// Queues complete frames.
-    pub fn queue_raw(&mut self, frames: &[u8]) {
-        self.buffer.put_slice(frames);
     }
 
     /// Queues one frame from [`encode`].
@@ -606,10 +582,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
 pub(super) fn opening<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     (reader, writer): (R, W),
 ) -> (FrameReader<R>, FrameWriter<W>) {
-    let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
-    reader.set_framing(Framing::Opening);
-    writer.set_framing(Framing::Opening);
-    (reader, writer)
+    (FrameReader::new(reader), FrameWriter::new(writer))
 }
 
 /// Opens a connection on the dialling side, with the magic number and a first frame.
@@ -648,16 +621,18 @@ mod tests {
 
     use super::*;
 
+    const BODY: &[u8] = b"\xa8pay=0019";
+
     fn written(framing: Framing, call: u64) -> Vec<u8> {
         let mut writer = FrameWriter::new(Vec::new());
-        writer.set_framing(framing);
+        writer.framing = framing;
         writer.queue(Kind::Forward, call, &"pay=0019").unwrap();
         writer.buffer.to_vec()
     }
 
     fn read(framing: Framing, bytes: &[u8]) -> io::Result<Option<(Kind, u64, BytesMut)>> {
         let mut reader = FrameReader::new(bytes);
-        reader.set_framing(framing);
+        reader.framing = framing;
         let frame = reader.next().now_or_never().unwrap()?;
         Ok(frame.map(|frame| (frame.kind, frame.call, frame.body)))
     }
@@ -666,8 +641,7 @@ mod tests {
     fn frame_with_a_flipped_bit_or_swapped_words_is_rejected() {
         for (framing, call) in [(Framing::Opening, 0), (Framing::Checked, 7)] {
             let intact = written(framing, call);
-            let plain = read(Framing::Plain, &written(Framing::Plain, call));
-            assert_eq!(read(framing, &intact).unwrap(), plain.unwrap());
+            assert_eq!(read(framing, &intact).unwrap().unwrap().2, BODY);
             for bit in 0..intact.len() * 8 {
                 let mut bytes = intact.clone();
                 bytes[bit / 8] ^= 1 << (bit % 8);
@@ -684,9 +658,10 @@ mod tests {
 
     #[test]
     fn small_frames_that_are_kept_share_a_buffer() {
-        let bytes = written(Framing::Plain, 7);
+        let bytes = written(Framing::Checked, 7);
         let (mut peer, connection) = tokio::io::duplex(bytes.len());
         let mut reader = FrameReader::new(connection);
+        reader.handshake_done();
         let receive = |_| {
             peer.write_all(&bytes).now_or_never().unwrap().unwrap();
             reader.next().now_or_never().unwrap().unwrap().unwrap()
@@ -704,7 +679,6 @@ mod tests {
             let (mut peer, connection) = tokio::io::duplex(bytes.len());
             peer.write_all(&bytes).now_or_never().unwrap().unwrap();
             let mut reader = FrameReader::new(connection);
-            reader.set_framing(Framing::Checked);
             reader.handshake_done();
             let read = reader.next().now_or_never();
             assert!(matches!(read, Some(Err(_))), "bit {bit}: {read:?}");
@@ -712,19 +686,11 @@ mod tests {
     }
 
     #[test]
-    fn opening_frames_are_compatible_with_releases_without_checksums() {
-        let (old, new) = (written(Framing::Plain, 0), written(Framing::Opening, 0));
-        let (kind, _, body) = read(Framing::Plain, &new).unwrap().unwrap();
-        assert_eq!(read(Framing::Opening, &old).unwrap(), Some((kind, 0, body)));
-    }
-
-    /// The stored sample of version 3 of the peer protocol.
-    #[test]
-    fn a_frame_of_version_3_is_read() {
+    fn checked_frame_is_read_and_written_as_in_the_sample() {
         let sample =
             b"\0\0\0\x1a\x33\xdb\xa4\x90\x40\0\0\0\0\0\0\0\x07\xa8pay=0019\xd7\xd6\xb7\x4a";
-        assert_eq!(written(Framing::of_version(3), 7), sample);
-        let frame = read(Framing::of_version(3), sample).unwrap().unwrap();
-        assert_eq!(frame, (Kind::Forward, 7, b"\xa8pay=0019"[..].into()));
+        assert_eq!(written(Framing::Checked, 7), sample);
+        let frame = read(Framing::Checked, sample).unwrap().unwrap();
+        assert_eq!(frame, (Kind::Forward, 7, BODY.into()));
     }
 }

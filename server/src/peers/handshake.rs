@@ -2,11 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The oldest and the newest supported protocol version.
-///
-/// From version 2, entries and snapshots may hold the key-value store. From version 3, frames have
-/// checksums. From version 4, receivers report their progress.
-pub const VERSIONS: (u16, u16) = (1, 4);
+/// The oldest and the newest supported protocol version. Release 0.5 was the first with version 4.
+pub const VERSIONS: (u16, u16) = (4, 4);
+
+/// Ends every refusal for lack of a common protocol version, in the logs of both servers.
+pub(super) const UPGRADE_PATH: &str = "releases before 0.5 cannot run beside this one: upgrade all servers through \
+     0.5, or stop all servers and start the new release";
 
 /// The purpose of a connection. Each lane has its own TCP connection, so that none blocks another.
 /// The numbers are part of the wire format and must not change.
@@ -151,14 +152,16 @@ impl Refusal {
             reason: reason.into(),
         }
     }
-}
 
-/// The first release's request for a server's status, sent before joining an ensemble.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Probe {
-    /// Derived from the servers in the sender's configuration.
-    pub cluster: u64,
-    pub server: u64,
+    /// Refuses a server that supports only the protocol versions from `oldest` to `newest`.
+    pub(super) fn for_versions(server: u64, (oldest, newest): (u16, u16)) -> Self {
+        let reason = format!(
+            "server {server} supports versions {oldest} to {newest} of the peer protocol, and its \
+             peer {} to {}; {UPGRADE_PATH}",
+            VERSIONS.0, VERSIONS.1
+        );
+        Self::new(RefusalCode::Version, reason)
+    }
 }
 
 /// A request to the leader, from a server that has lost its data, to rejoin with a new incarnation.
@@ -169,25 +172,9 @@ pub struct Rejoin {
     /// The new incarnation, which must be higher than the recorded one.
     pub incarnation: u64,
     /// Identifies the sender's process: the leader accepts only the process that it finds at the
-    /// server's address. `None` from releases before 0.2.0.
+    /// server's address. `None` from releases before 0.2.0, which are refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<u32>,
-}
-
-/// The response to a [`Probe`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Probed {
-    /// The ensemble that the server belongs to or would bootstrap.
-    pub cluster: u64,
-    pub server: u64,
-    /// Chosen at random at startup. A server that finds another run at its own address shares its
-    /// id with another process.
-    pub run: u32,
-    pub standing: Standing,
-    /// The requester's incarnation, if known. Only a settled server reports it.
-    pub known: Option<u64>,
-    /// Whether the requester is a member.
-    pub member: bool,
 }
 
 /// A request for a server's status, sent before joining an ensemble, and by the leader before a
@@ -224,7 +211,7 @@ pub struct ServerStatus {
     /// The last entry that the requester has acknowledged. Only the leader reports it.
     #[serde(default)]
     pub acknowledged: Option<u64>,
-    /// The `server.N` lines in the server's configuration. `None` from the first release.
+    /// The `server.N` lines in the server's configuration.
     #[serde(default)]
     pub lines: Option<Vec<String>>,
     /// The voters according to the server's data.
@@ -249,8 +236,7 @@ pub struct ServerStatus {
     /// Whether the server is moving its clients to peers before it is stopped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// The server's wall clock, in milliseconds since 1970. `None` during startup, and from
-    /// releases before 0.2.0.
+    /// The server's wall clock, in milliseconds since 1970. `None` during startup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<i64>,
     /// Whether the server's disk is full, so that it accepts no client writes.
@@ -258,16 +244,17 @@ pub struct ServerStatus {
     pub full: bool,
 }
 
-/// The status of a server of the first release.
-impl From<Probed> for ServerStatus {
-    fn from(probed: Probed) -> Self {
+#[cfg(test)]
+impl ServerStatus {
+    /// Returns a status with defaults in all other fields.
+    pub(crate) fn of(server: u64, standing: Standing) -> Self {
         Self {
-            cluster: probed.cluster,
-            server: probed.server,
-            run: probed.run,
-            standing: probed.standing,
-            known: probed.known,
-            member: probed.member,
+            cluster: 0,
+            server,
+            run: 0,
+            standing,
+            known: None,
+            member: false,
             acknowledged: None,
             lines: None,
             voters: Vec::new(),

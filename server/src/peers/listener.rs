@@ -20,11 +20,10 @@ use tokio_util::task::TaskTracker;
 
 use self::inbound::{Claims, Inbound};
 use super::extension::{self, Extended};
-use super::frame::{self, Framing};
+use super::frame;
 use super::peer_processes::{self, Connected, PeerProcesses};
-use super::reports::has_reports;
 use super::wire::{
-    self, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, PeerResponse, Probe, Refusal,
+    self, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, PeerResponse, Refusal,
     RefusalCode, Rejoin, ServerStatus, StatusAsked, VERSIONS, Welcome, WireError,
 };
 use super::{Links, PeerPolicy, Peers, Service};
@@ -43,6 +42,9 @@ const CONNECTIONS_MAX: usize = 512;
 pub const BACKLOG: u32 = 128;
 /// Pause before accepting again when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The versions of the releases that send a [`Kind::Probe`] without a checksum, or a [`Rejoin`] without a run.
+const FIRST_VERSIONS: (u16, u16) = (1, 1);
 
 type Reader = FrameReader<ReadHalf>;
 type Writer = FrameWriter<WriteHalf>;
@@ -78,8 +80,11 @@ enum Ended {
     Cut(u64),
 }
 
-fn agreed_version(hello: &Hello) -> u16 {
-    VERSIONS.1.min(hello.versions.1)
+/// Sends a refusal, which ends the connection.
+async fn refuse(writer: &mut Writer, refusal: Refusal) -> Result<(), Ended> {
+    writer.queue(Kind::Refused, 0, &refusal)?;
+    writer.flush().await?;
+    Err(Ended::Refused(refusal))
 }
 
 impl<S: Service> PeerPort<S> {
@@ -113,7 +118,7 @@ impl<S: Service> PeerPort<S> {
         Self { tls, ..self }
     }
 
-    /// Begins to serve requests other than probes.
+    /// Begins to serve requests other than status requests.
     pub fn open(&self, service: Arc<S>) {
         if self.service.set(service).is_err() {
             tracing::error!("the peer port was opened twice; report this bug");
@@ -206,22 +211,19 @@ impl<S: Service> PeerPort<S> {
                 let from = hello.from.server;
                 self.policy.on_contact(from, hello.from.cluster);
                 if let Err(refusal) = self.check_certificate(&reader, from, address) {
-                    writer.queue(Kind::Refused, 0, &refusal)?;
-                    writer.flush().await?;
-                    return Err(Ended::Refused(refusal));
+                    return refuse(&mut writer, refusal).await;
                 }
                 let lane = self.serve_lane(hello, reader, writer, address);
                 self.while_linked(from, lane).await
             }
-            Kind::Probe => {
-                let probe: Probe = frame.decode()?;
-                self.check_certificate(&reader, probe.server, address)
+            // Release 0.5 sends a probe, with a checksum, only after it has lost a status request. It needs no advice to upgrade.
+            Kind::Probe if frame.call == 0 => {
+                let (_cluster, server): (u64, u64) = frame.decode()?;
+                self.check_certificate(&reader, server, address)
                     .map_err(Ended::Refused)?;
-                let answered = async {
-                    writer.queue(Kind::Probed, 0, &self.policy.probed(probe))?;
-                    Ok(writer.flush().await?)
-                };
-                self.while_linked(probe.server, answered).await
+                let refusal = Refusal::for_versions(server, FIRST_VERSIONS);
+                self.on_refused(server, address, &refusal);
+                refuse(&mut writer, refusal).await
             }
             Kind::StatusAsked => {
                 let request: Extended<StatusAsked> = frame.decode()?;
@@ -325,18 +327,11 @@ impl<S: Service> PeerPort<S> {
         let claimant = self.claims.register(hello.from.server);
         let _connected = match self.shake_hands(&hello, &mut writer, address).await {
             Ok(connected) => connected,
-            Err(ended) => {
-                if let Ended::Refused(refusal) = &ended {
-                    writer.queue(Kind::Refused, 0, refusal)?;
-                    writer.flush().await?;
-                }
-                return Err(ended);
-            }
+            Err(Ended::Refused(refusal)) => return refuse(&mut writer, refusal).await,
+            Err(ended) => return Err(ended),
         };
         reader.handshake_done();
-        let framing = Framing::of_version(agreed_version(&hello));
-        reader.set_framing(framing);
-        writer.set_framing(framing);
+        writer.handshake_done();
         if let Some(peers) = &self.peers {
             let traffic = peers.traffic_with(hello.from.server);
             traffic.on_admitted(hello.from);
@@ -346,8 +341,7 @@ impl<S: Service> PeerPort<S> {
             reader.count_in(&traffic);
             writer.count_in(&traffic);
         }
-        let has_reports = has_reports(agreed_version(&hello), hello.lane);
-        let inbound = Inbound::new((reader, writer), claimant, has_reports);
+        let inbound = Inbound::new((reader, writer), claimant);
         match self.service.get() {
             Some(service) => lanes::serve(service, &hello, inbound).await,
             None => Ok(()),
@@ -370,7 +364,7 @@ impl<S: Service> PeerPort<S> {
                 return Err(Ended::Refused(refusal));
             }
         };
-        let version = agreed_version(hello);
+        let version = VERSIONS.1.min(hello.versions.1);
         writer.queue(Kind::Welcome, 0, &Welcome { version, host })?;
         writer.flush().await?;
         Ok(connected)
@@ -382,15 +376,27 @@ impl<S: Service> PeerPort<S> {
         address: SocketAddr,
     ) -> Result<(PeerIdentity, Connected), Refusal> {
         let (oldest, newest) = hello.versions;
-        let own = self.policy.versions();
-        if newest < own.0 || oldest > own.1 {
-            let reason = format!(
-                "server {} supports versions {oldest} to {newest} of the peer protocol, and this \
-                 server {} to {}: upgrade the older server",
-                hello.from.server, own.0, own.1
-            );
-            return Err(Refusal::new(RefusalCode::Version, reason));
-        }
+        let is_compatible = newest >= VERSIONS.0 && oldest <= VERSIONS.1;
+        let me = match self.check_identity(hello) {
+            // Another reason takes precedence over the version. A server of a replaced ensemble needs it to stop serving.
+            Err(refusal) if refusal.code != RefusalCode::Starting => return Err(refusal),
+            checked if is_compatible => checked?,
+            _ => return Err(Refusal::for_versions(hello.from.server, hello.versions)),
+        };
+        let begun = Instant::now();
+        let found = match &self.peers {
+            Some(peers) if !self.runs.is_known(hello.from) => {
+                let limit = self.runs.lookup_timeout(hello.from);
+                peer_processes::find(peers, me.server, hello.from, limit).await
+            }
+            _ => None,
+        };
+        let connected = self.runs.connect(hello.from, address, found, begun)?;
+        Ok((me, connected))
+    }
+
+    /// Checks that the dialler means this server and may talk to it. Returns this server's identity.
+    fn check_identity(&self, hello: &Hello) -> Result<PeerIdentity, Refusal> {
         let starting = || Refusal::new(RefusalCode::Starting, "the server is still starting");
         let Some(me) = self.policy.own_identity() else {
             // Admission takes note of the server, which may be what this start waits for.
@@ -409,19 +415,16 @@ impl<S: Service> PeerPort<S> {
         if self.service.get().is_none() {
             return Err(starting());
         }
-        let begun = Instant::now();
-        let found = match &self.peers {
-            Some(peers) if !self.runs.is_known(hello.from) => {
-                let limit = self.runs.lookup_timeout(hello.from);
-                peer_processes::find(peers, me.server, hello.from, limit).await
-            }
-            _ => None,
-        };
-        let connected = self.runs.connect(hello.from, address, found, begun)?;
-        Ok((me, connected))
+        Ok(me)
     }
 
     async fn rejoin(&self, rejoin: Rejoin, address: SocketAddr) -> PeerResponse {
+        if rejoin.run.is_none() {
+            let refusal = Refusal::for_versions(rejoin.server, FIRST_VERSIONS);
+            self.on_refused(rejoin.server, address, &refusal);
+            let reason = refusal.reason;
+            return PeerResponse::Refused { reason };
+        }
         let Some(service) = self.service.get() else {
             return PeerResponse::NotLeader;
         };

@@ -38,8 +38,8 @@ pub(crate) use self::peer_processes::check_returning;
 pub use self::wire::{Lane, PeerIdentity, PeerRequest, PeerResponse, Refusal, RefusalCode};
 
 use self::wire::{
-    Append, Appended, Ballot, LogPosition, Probe, Probed, Rejoin, ServerStatus, SnapshotTaken,
-    StatusAsked, Transfer, Transferred, VoteAsked, Voted,
+    Append, Appended, Ballot, LogPosition, Rejoin, ServerStatus, SnapshotTaken, StatusAsked,
+    Transfer, Transferred, VoteAsked, Voted,
 };
 use crate::system::clock::{Clock as _, SystemClock};
 
@@ -56,11 +56,6 @@ pub trait PeerPolicy: Debug + Send + Sync + 'static {
     /// [`Refusal`]: the reason for refusing the server.
     fn admit(&self, other: PeerIdentity) -> Result<(), Refusal>;
 
-    /// The oldest and the newest protocol version that this server speaks now.
-    fn versions(&self) -> (u16, u16) {
-        wire::VERSIONS
-    }
-
     /// Called when a server with data of `cluster` has connected. Only its certificate chain has
     /// been verified so far.
     fn on_contact(&self, _server: u64, _cluster: u64) {}
@@ -68,14 +63,10 @@ pub trait PeerPolicy: Debug + Send + Sync + 'static {
     /// Called when this server has refused the peer, or the peer has refused this server.
     fn on_refused(&self, _server: u64, _refusal: &Refusal) {}
 
-    /// Responds to a probe from a server of the first release that has not joined yet.
-    fn probed(&self, probe: Probe) -> Probed;
-
     /// This server's status.
     fn status(&self, asked: StatusAsked) -> ServerStatus;
 
-    /// Lets this server take part in bootstrapping an ensemble. By default, it responds as release
-    /// 0.2.0 does.
+    /// Lets this server take part in bootstrapping an ensemble. By default, it does not.
     fn status_extension(&self) -> Option<StatusExtension> {
         None
     }

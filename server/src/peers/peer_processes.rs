@@ -164,7 +164,7 @@ pub(super) async fn find(
 
 /// As the leader, finds out whether who asks to be taken in again is the server: the process that answers where this
 /// one would send entries. A trial elsewhere with the ensemble's lines is not, and would take the server's place while
-/// that is down. Releases before 0.2.0 do not tell their run: they are believed unless the server still has its data.
+/// that is down.
 pub(crate) async fn check_returning(
     peers: &Peers,
     own: u64,
@@ -189,7 +189,6 @@ pub(crate) async fn check_returning(
             let reason = duplicate(server, &place, address).reason;
             return Err(PeerResponse::Refused { reason });
         }
-        _ if asks.run.is_none() => return Ok(()),
         Some(Ok(_)) => format!("another process responds at {place}"),
         Some(Err(error)) => error.to_string(),
         None => format!("no process responds at {place}"),

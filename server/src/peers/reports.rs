@@ -1,4 +1,4 @@
-//! Progress reports and claims, which version 4 of the peer protocol adds. Both are [`Kind::Busy`](super::wire::Kind::Busy) frames.
+//! Progress reports and claims, on every lane except that for snapshots. Both are [`Kind::Busy`](super::wire::Kind::Busy) frames.
 //!
 //! The receiver of a lane sends a [`Report`] at a fixed interval, so the dialler can tell a slow connection from a dead one, and
 //! no middlebox sees an idle connection. The dialler sends a claim when it begins to use a connection. The claim's call number is the
@@ -12,14 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::wire::Lane;
 
-const VERSION_WITH_REPORTS: u16 = 4;
-/// The time between two reports. A receiver of an earlier release reports as often, but only during a long request.
+/// The time between two reports.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Returns true if a connection has reports and claims. A snapshot transfer has its own progress frames.
-pub(super) fn has_reports(version: u16, lane: Lane) -> bool {
-    version >= VERSION_WITH_REPORTS && lane != Lane::Snapshot
-}
 
 /// What the receiver of a connection has done so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +73,7 @@ pub(crate) enum LaneId {
     Forward = 3,
     /// A second control lane, for tests with large packets. A dropped packet blocks everything behind it.
     Echo = 4,
+    /// Never borrowed: each snapshot transfer opens its own connection, which has no reports or claims.
     Snapshot = 5,
 }
 
@@ -125,7 +120,6 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::peers::frame::Framing;
     use crate::peers::wire::{FrameReader, FrameWriter, Kind};
 
     /// The claim of a lane for entries, and then a report.
@@ -160,7 +154,7 @@ mod tests {
     #[tokio::test]
     async fn version_4_frames_are_read_and_written_as_in_the_sample() {
         let mut reader = FrameReader::new(SAMPLE);
-        reader.set_framing(Framing::of_version(VERSION_WITH_REPORTS));
+        reader.handshake_done();
         let claim = reader.next().await.unwrap().unwrap();
         assert_eq!((claim.kind, claim.decode().unwrap()), (Kind::Busy, 3_u64));
         assert_eq!(LaneId::from_number(claim.call), Some(LaneId::Replication));
@@ -172,7 +166,7 @@ mod tests {
 
         let (sending, mut receiving) = tokio::io::duplex(1024);
         let mut writer = FrameWriter::new(sending);
-        writer.set_framing(Framing::of_version(VERSION_WITH_REPORTS));
+        writer.handshake_done();
         let lane = LaneId::Replication as u64;
         writer.queue(Kind::Busy, lane, &3_u64).unwrap();
         writer.queue(Kind::Busy, 0, &REPORT).unwrap();

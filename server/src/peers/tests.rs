@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_ports::reserve_port;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
@@ -36,7 +37,6 @@ struct TestPolicy {
     me: Option<PeerIdentity>,
     refuses: Mutex<Option<Refusal>>,
     handshakes: Mutex<usize>,
-    newest_version: u16,
 }
 
 impl TestPolicy {
@@ -50,7 +50,6 @@ impl TestPolicy {
             }),
             refuses: Mutex::default(),
             handshakes: Mutex::default(),
-            newest_version: VERSIONS.1,
         })
     }
 }
@@ -65,25 +64,11 @@ impl PeerPolicy for TestPolicy {
         self.refuses.lock().clone().map_or(Ok(()), Err)
     }
 
-    fn versions(&self) -> (u16, u16) {
-        (VERSIONS.0, self.newest_version)
-    }
-
-    fn probed(&self, probe: Probe) -> Probed {
-        Probed {
-            cluster: probe.cluster,
-            server: 2,
-            run: 0,
-            standing: Standing::New,
-            known: None,
-            member: false,
-        }
-    }
-
     fn status(&self, asked: StatusAsked) -> ServerStatus {
-        let cluster = asked.cluster;
-        let server = asked.server;
-        self.probed(Probe { cluster, server }).into()
+        ServerStatus {
+            cluster: asked.cluster,
+            ..ServerStatus::of(2, Standing::New)
+        }
     }
 }
 
@@ -238,14 +223,6 @@ async fn host() -> Host {
 async fn host_and_peers() -> (Host, Peers) {
     let host = host().await;
     let peers = peers(&TestPolicy::of(1), &host.address);
-    (host, peers)
-}
-
-/// Like `host_and_peers`, but server 1 supports protocol versions only up to `newest_version`.
-async fn host_and_peers_of_version(newest_version: u16) -> (Host, Peers) {
-    let (host, mut policy) = (host().await, TestPolicy::of(1));
-    Arc::get_mut(&mut policy).unwrap().newest_version = newest_version;
-    let peers = peers(&policy, &host.address);
     (host, peers)
 }
 
@@ -465,17 +442,11 @@ async fn server_dialled_under_another_id_refuses() {
 }
 
 #[tokio::test]
-async fn starting_server_refuses_handshakes_but_answers_probes() {
+async fn starting_server_refuses_handshakes_but_answers_status_requests() {
     let host = host_not_open().await;
     let peers = peers(&TestPolicy::of(1), &host.address);
     let refusal = refusal_of(ask(&peers, &[], PATIENCE).await);
     assert_eq!(refusal.code, RefusalCode::Starting);
-    let probe = Probe {
-        cluster: 77,
-        server: 1,
-    };
-    let probed = peers.probe(2, probe).await.unwrap();
-    assert_eq!((probed.server, probed.cluster), (2, 77));
     let asked = StatusAsked {
         server: 1,
         cluster: 78,
@@ -536,6 +507,75 @@ async fn handshake_picks_the_newest_common_version_or_refuses() {
     let welcome: wire::Welcome = answer.decode().unwrap();
     assert_eq!(welcome.version, VERSIONS.1);
     assert_eq!(Some(welcome.host), host.policy.me);
+}
+
+/// Sends the first frame of a connection without a checksum, as releases before 0.3.0 do. Returns the response.
+async fn open_as_old_release(address: &str, kind: Kind, body: &[u8]) -> wire::Frame {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let length = u32::try_from(9 + body.len()).unwrap().to_be_bytes();
+    let bytes = [&b"QuPeers\x01"[..], &length, &[kind as u8], &[0; 8], body].concat();
+    stream.write_all(&bytes).await.unwrap();
+    FrameReader::new(stream).next().await.unwrap().unwrap()
+}
+
+/// The `Hello` of server 1 for the control lane of server 2, with protocol versions 1 to `newest`.
+fn old_hello(newest: u8) -> Vec<u8> {
+    [
+        &b"\x95\x92\x01"[..],
+        &[newest],
+        b"\x04\x94\x01\x01\x0b\0\x02\0",
+    ]
+    .concat()
+}
+
+#[track_caller]
+fn assert_names_the_upgrade_path(reason: &str) {
+    for fact in ["server 1 ", "through 0.5", "stop all servers"] {
+        assert!(reason.contains(fact), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn every_request_of_an_old_release_is_refused_with_the_upgrade_path() {
+    for host in [host().await, host_not_open().await] {
+        let hellos = [1, 2, 3].map(|newest| (Kind::Hello, old_hello(newest)));
+        let probe = (Kind::Probe, b"\x92\x05\x01".to_vec());
+        for (kind, body) in hellos.into_iter().chain([probe]) {
+            let response = open_as_old_release(&host.address, kind, &body).await;
+            assert_eq!(response.kind, Kind::Refused);
+            let refusal: Refusal = response.decode().unwrap();
+            assert_eq!(refusal.code, RefusalCode::Version);
+            assert_names_the_upgrade_path(&refusal.reason);
+        }
+        let response = open_as_old_release(&host.address, Kind::Rejoin, b"\x93\x05\x01\x08").await;
+        match response.decode().unwrap() {
+            PeerResponse::Refused { reason } => assert_names_the_upgrade_path(&reason),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn release_0_5_is_welcomed_and_its_probe_gets_no_advice_to_upgrade() {
+    let host = host().await;
+    let response = open_as_old_release(&host.address, Kind::Hello, &old_hello(4)).await;
+    assert_eq!(response.decode::<wire::Welcome>().unwrap().version, 4);
+
+    let stream = TcpStream::connect(&host.address).await.unwrap();
+    let (mut reader, mut writer) = frame::opening(stream.into_split());
+    let sent = send_first_frame(&mut writer, Kind::Probe, &(5, 1));
+    sent.await.unwrap();
+    assert!(reader.next().await.unwrap().is_none());
+}
+
+/// That reason makes it check whether its ensemble was replaced.
+#[tokio::test]
+async fn old_release_of_another_ensemble_is_refused_for_its_ensemble() {
+    let host = host().await;
+    let refusal = Refusal::new(RefusalCode::Cluster, "another ensemble");
+    *host.policy.refuses.lock() = Some(refusal.clone());
+    let response = open_as_old_release(&host.address, Kind::Hello, &old_hello(3)).await;
+    assert_eq!(response.decode::<Refusal>().unwrap(), refusal);
 }
 
 #[tokio::test]
@@ -683,18 +723,6 @@ async fn the_next_borrower_gets_no_response_to_an_abandoned_request() {
     assert_eq!(response, Ok((sent, up_to(9))));
 }
 
-/// Without progress reports, a held response is indistinguishable from a lost one.
-#[tokio::test]
-async fn silent_connection_without_progress_reports_is_redialled() {
-    let (mut host, peers) = host_and_peers_of_version(3).await;
-    let (mut lane, begun) = (peers.lane(2, Lane::Heartbeat), Instant::now());
-    let error = call(&mut lane, 0, PATIENCE).await.unwrap_err();
-    assert!(matches!(error, PeerError::Lost { .. }), "{error}");
-    assert!(begun.elapsed() >= PROGRESS_TIMEOUT);
-    host.held.recv().await.unwrap();
-    assert_eq!(call(&mut lane, 1, PATIENCE).await, Ok(up_to(1)));
-}
-
 #[tokio::test]
 async fn restarted_server_is_reached_without_a_long_backoff() {
     let address = nowhere();
@@ -796,15 +824,13 @@ async fn forwarded_writes_arrive_in_order_with_their_term() {
 
 #[tokio::test]
 async fn one_connection_forwards_the_writes_of_consecutive_terms() {
-    for version in [3, VERSIONS.1] {
-        let (mut host, peers) = host_and_peers_of_version(version).await;
-        for term in [8, 8, 10] {
-            let mut stream = peers.shared_forward(2, term, PATIENCE).await.unwrap();
-            stream.send(&[Bytes::from_static(b"x")]).await.unwrap();
-            assert_eq!(host.forwarded.recv().await.unwrap().1, term);
-        }
-        assert_eq!(*host.policy.handshakes.lock(), 1);
+    let (mut host, peers) = host_and_peers().await;
+    for term in [8, 8, 10] {
+        let mut stream = peers.shared_forward(2, term, PATIENCE).await.unwrap();
+        stream.send(&[Bytes::from_static(b"x")]).await.unwrap();
+        assert_eq!(host.forwarded.recv().await.unwrap().1, term);
     }
+    assert_eq!(*host.policy.handshakes.lock(), 1);
 }
 
 #[tokio::test]
@@ -880,7 +906,6 @@ async fn a_remembered_address_reaches_only_the_data_directory_that_was_met_there
             me,
             refuses: Mutex::new(refusal),
             handshakes: Mutex::default(),
-            newest_version: VERSIONS.1,
         });
         let successor = host_as(policy, Links::default(), None).await;
         successor.port.open(Arc::clone(&successor.service));
@@ -938,8 +963,6 @@ async fn forward_stream_ends_when_the_peer_stops() {
 
 #[tokio::test]
 async fn foreign_protocol_closes_the_connection() {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
     let host = host().await;
     let mut stream = TcpStream::connect(&host.address).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
@@ -959,9 +982,9 @@ async fn partition_breaks_open_connections_and_blocks_new_ones_until_healed() {
     let mut lane = peers.lane(2, Lane::Heartbeat);
     ask(&peers, &[], PATIENCE).await.unwrap();
     call(&mut lane, 1, PATIENCE).await.unwrap();
-    let probe = Probe {
-        cluster: 1,
+    let asked = StatusAsked {
         server: 1,
+        ..StatusAsked::default()
     };
 
     links.part(&[3], &[1, 2]);
@@ -972,10 +995,10 @@ async fn partition_breaks_open_connections_and_blocks_new_ones_until_healed() {
     assert!(matches!(lost, PeerError::Lost { server: 2, .. }), "{lost}");
     call(&mut lane, 3, PATIENCE).await.unwrap_err();
     ask(&peers, &[], PATIENCE).await.unwrap_err();
-    peers.probe(2, probe).await.unwrap_err();
+    peers.status(2, asked).await.unwrap_err();
 
     links.heal();
     call(&mut lane, 3, PATIENCE).await.unwrap();
     ask(&peers, &[], PATIENCE).await.unwrap();
-    peers.probe(2, probe).await.unwrap();
+    peers.status(2, asked).await.unwrap();
 }

@@ -14,8 +14,8 @@ pub use super::frame::{
     read_first_frame, send_first_frame,
 };
 pub use super::handshake::{
-    Founding, Hello, History, Lane, PeerIdentity, Probe, Probed, Refusal, RefusalCode, Rejoin,
-    ServerStatus, Standing, StatusAsked, VERSIONS, Welcome, ZookeeperHistory,
+    Founding, Hello, History, Lane, PeerIdentity, Refusal, RefusalCode, Rejoin, ServerStatus,
+    Standing, StatusAsked, VERSIONS, Welcome, ZookeeperHistory,
 };
 
 /// The term and index of a log entry.
@@ -179,19 +179,15 @@ pub enum PeerRequest {
     MajorityDigest { zxid: i64, digest: u64 },
     /// Asks the leader to change the membership.
     Reconfig(Reconfig),
-    /// Asks the leader to transfer leadership to `to`, or to any peer. The first release does not
-    /// support this request.
+    /// Asks the leader to transfer leadership to `to`, or to any peer.
     HandOver { to: Option<u64> },
-    /// Asks the leader for the state of each member. Earlier releases do not support this request.
+    /// Asks the leader for the state of each member.
     Members,
-    /// Asks whether the receiver can apply key-value commands. Servers that cannot do not recognize
-    /// this request.
+    /// Asks whether the receiver can apply key-value commands. Only release 0.5 sends it.
     KnowsKv,
-    /// Asks which servers can apply extended writes and have them enabled. Servers that cannot
-    /// apply them do not recognize this request.
+    /// Asks which servers can apply extended writes and have them enabled. Only release 0.5 sends it.
     KnowExtendedWrites,
     /// Requests the receiver's status, its details of `sessions`, and the watchers of `path`.
-    /// Earlier releases do not support this request.
     Report {
         sessions: Vec<i64>,
         path: Option<String>,

@@ -139,12 +139,7 @@ impl ElectionPause {
     }
 
     pub(crate) fn election_time(&self) -> Duration {
-        self.election_time_with(self.log.sync_time())
-    }
-
-    /// Returns the time of an election among servers whose syncs take `sync`.
-    pub(crate) fn election_time_with(&self, sync: Duration) -> Duration {
-        election_time(sync, self.peers.traffic.quorum_round_trip())
+        election_time(self.log.sync_time(), self.peers.traffic.quorum_round_trip())
     }
 
     /// Returns the time of an election that needs the slowest disk and the most distant voter, as one without some server may.

@@ -3,8 +3,6 @@
 //! A new epoch begins whenever the leader changes or rejects a write, or the connection to it breaks: see
 //! [`super::proposals`].
 
-mod fallback;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -14,9 +12,8 @@ use futures_util::future::BoxFuture;
 use openraft::OptionalSend;
 use quorate_state::Action;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::Instant;
 
-use self::fallback::LostWrites;
 use super::Author;
 use super::election_pause::ElectionPause;
 use super::handle::Raft;
@@ -178,14 +175,6 @@ impl Route {
         }
     }
 
-    /// Returns false if writes can be lost on the way without ending the route.
-    fn is_monitored(&self) -> bool {
-        match self {
-            Self::Local { .. } => true,
-            Self::Remote(stream) => stream.has_reports(),
-        }
-    }
-
     /// Resolves when a write was rejected or the stream has ended. Cancel safe.
     async fn broken(&mut self) -> SendEnd {
         match self {
@@ -219,14 +208,12 @@ impl Forwarder {
     pub(crate) async fn run(self) {
         let mut pause = FORWARD_PAUSE_MIN;
         let mut before = Leadership::Unknown;
-        let mut lost_writes = LostWrites::default();
         // The newest term for which a write was sent.
         let mut sent_term = 0;
         loop {
             let now = self.raft.leadership();
             if now != before {
                 (pause, before) = (FORWARD_PAUSE_MIN, now);
-                lost_writes = LostWrites::default();
             }
             if let Some(route) = self.open_route(now).await {
                 self.lost.send_if_modified(|lost| lost.take().is_some());
@@ -234,7 +221,7 @@ impl Forwarder {
                 // A send that waits for the old leader must not delay the stream to the next one.
                 let end = tokio::select! {
                     biased;
-                    end = self.send_epoch(now, route, &mut lost_writes, &mut sent_term) => end,
+                    end = self.send_epoch(now, route, &mut sent_term) => end,
                     after = self.raft.leadership_after(now) => {
                         after.map_or(SendEnd::Stopping, |_| SendEnd::Outdated)
                     }
@@ -270,17 +257,6 @@ impl Forwarder {
                 }
             }
         }
-    }
-
-    /// Returns the delay that slow disks and links add to a commit, which waits for both the
-    /// leader's disk and this server's.
-    fn commit_delays(&self, now: Leadership) -> Duration {
-        let own = self.election_pause.election_time();
-        let Leadership::Other { leader, .. } = now else {
-            return own;
-        };
-        let leader_sync = self.peers.traffic_with(leader).sync_time();
-        own.max(self.election_pause.election_time_with(leader_sync))
     }
 
     fn on_lost(&self, leader: Leadership) {
@@ -323,13 +299,7 @@ impl Forwarder {
     }
 
     /// Runs one forwarding epoch: sends on `route` until it ends.
-    async fn send_epoch(
-        &self,
-        now: Leadership,
-        mut route: Route,
-        lost_writes: &mut LostWrites,
-        sent_term: &mut u64,
-    ) -> SendEnd {
+    async fn send_epoch(&self, now: Leadership, mut route: Route, sent_term: &mut u64) -> SendEnd {
         let (Leadership::Mine { term } | Leadership::Other { term, .. }) = now else {
             return SendEnd::RouteEnded;
         };
@@ -343,12 +313,6 @@ impl Forwarder {
         {
             return end;
         }
-        let (is_monitored, period) = (
-            route.is_monitored(),
-            lost_writes.interval(self.commit_delays(now)),
-        );
-        let mut checks = interval_at(Instant::now() + period, period);
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             match self.proposals.next() {
                 Next::Send(mut batch) => {
@@ -370,14 +334,6 @@ impl Forwarder {
                         self.proposals.on_marker(epoch);
                     }
                     end = route.broken() => return end,
-                    _ = checks.tick(), if !is_monitored => {
-                        if lost_writes.check(self.proposals.front())
-                            && let Route::Remote(stream) = &mut route
-                        {
-                            stream.replace_connection();
-                            return SendEnd::RouteEnded;
-                        }
-                    }
                 },
             }
         }

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
-use super::formation::ask_status;
 use crate::bootstrap::rules::ballot::{Seat, Undecided};
 use crate::bootstrap::rules::encounter::{Addresses, Contact, Party, Verdict, judge};
 use crate::bootstrap::rules::origin::Origin;
@@ -91,7 +90,7 @@ pub(crate) struct Report {
     pub(crate) sole_voter_at: Option<(u64, u64)>,
     /// See [`Party::has_quorum`].
     pub(crate) has_quorum: bool,
-    /// That of its data directory. Release 0.3.0 sends neither this nor `addresses`.
+    /// That of its data directory.
     pub(crate) incarnation: Option<u64>,
     pub(crate) addresses: Addresses,
     /// The lowest first zxid of a new ensemble, if this server knows of zxids that are ahead of the clock.
@@ -100,7 +99,7 @@ pub(crate) struct Report {
     token_hash: Option<[u8; 32]>,
 }
 
-/// A peer's status, with its report unless it runs an earlier release.
+/// A peer's status. A peer of an incompatible release has no report, but its data must still prevent a bootstrap.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) status: ServerStatus,
@@ -294,7 +293,7 @@ impl Exchange {
         self.published.lock().report.token_hash = None;
         let (response, download) = sent.map_err(io::Error::other)?;
         let report = response.report;
-        let report = report.ok_or_else(|| io::Error::other("it runs an earlier release"))?;
+        let report = report.ok_or_else(|| io::Error::other("it runs an incompatible release"))?;
         Ok((report, download))
     }
 
@@ -411,24 +410,13 @@ impl Cluster {
     }
 }
 
-/// Requests a server's status and report, with the older message if it knows only that.
+/// Requests a server's status and report.
 pub(crate) async fn ask(
     peers: &Peers,
     server: u64,
     asked: StatusAsked,
 ) -> Result<Response, PeerError> {
-    let extended = async || Ok(send(peers, server, asked, &Request::default()).await?.0);
-    match extended().await {
-        Err(PeerError::Lost { .. }) => {}
-        response => return response,
-    }
-    // Without a report there are no addresses, so a copy would look like a replacement. One lost response must not cause
-    // that: only a server that drops the extended request again counts as an earlier release.
-    let report = None;
-    match tokio::join!(extended(), ask_status(peers, server, asked)) {
-        (Err(PeerError::Lost { .. }), status) => status.map(|status| Response { status, report }),
-        (response, _) => response,
-    }
+    Ok(send(peers, server, asked, &Request::default()).await?.0)
 }
 
 /// Sends an extended status request.

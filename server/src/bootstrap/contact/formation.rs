@@ -4,7 +4,7 @@
 
 use quorate_protocol::Zxid;
 
-use crate::peers::wire::{Probe, ServerStatus, StatusAsked};
+use crate::peers::wire::{ServerStatus, StatusAsked};
 use crate::peers::{PeerError, Peers};
 use crate::raft::timings::STATUS_PATIENCE;
 use crate::raft::types::Membership;
@@ -94,7 +94,7 @@ pub fn draw_incarnation(clock: &dyn Clock, randomness: &dyn Randomness) -> u64 {
     time << RANDOM_BITS | u64::from(u32::from_le_bytes(random) >> (32 - RANDOM_BITS))
 }
 
-/// Requests a server's status, falling back to the older probe message if necessary.
+/// Requests a server's status, and waits for at most [`STATUS_PATIENCE`].
 pub(crate) async fn ask_status(
     peers: &Peers,
     server: u64,
@@ -104,21 +104,8 @@ pub(crate) async fn ask_status(
         server,
         patience: STATUS_PATIENCE,
     };
-    let answered = async {
-        match peers.status(server, asked).await {
-            // A server of the first release closes the connection on an unknown message.
-            Err(PeerError::Lost { .. }) => {
-                let probe = Probe {
-                    cluster: asked.cluster,
-                    server: asked.server,
-                };
-                peers.probe(server, probe).await.map(ServerStatus::from)
-            }
-            answered => answered,
-        }
-    };
     peers
-        .within(server, STATUS_PATIENCE, answered)
+        .within(server, STATUS_PATIENCE, peers.status(server, asked))
         .await
         .unwrap_or(Err(late))
 }

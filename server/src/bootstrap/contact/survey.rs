@@ -142,7 +142,7 @@ impl Survey {
                 round.absent.insert(server, reason);
                 continue;
             }
-            let peer = applicant.classify(own, &response, verdict);
+            let peer = applicant.classify(&response, verdict);
             let is_loading = matches!(&response.report, Some(it) if it.phase == Phase::Starting)
                 && response.status.standing == Standing::Unsettled;
             let is_undecided = response.undecided().is_some_and(|it| it.source.is_some());
@@ -282,7 +282,7 @@ impl Applicant<'_> {
     }
 
     /// Returns `None` for a peer that takes no part in the decision.
-    fn classify(&self, own: &Undecided, response: &Response, verdict: Verdict) -> Option<Peer> {
+    fn classify(&self, response: &Response, verdict: Verdict) -> Option<Peer> {
         let status = &response.status;
         let (origin, seat) = match response.report.as_ref().map(|report| &report.phase) {
             Some(Phase::Starting) => return None,
@@ -296,10 +296,8 @@ impl Applicant<'_> {
         let has_data = match status.standing {
             // It waits for a leader to send it the log.
             Standing::New => false,
-            // An earlier release abandons an ensemble that has had no leader.
-            Standing::Founding => {
-                response.report.is_some() || own.provisional == Some(status.cluster)
-            }
+            // A release that sends no report abandons an ensemble that has had no leader.
+            Standing::Founding => response.report.is_some(),
             Standing::Unsettled => verdict != Verdict::Replaced,
             Standing::Settled => true,
         };

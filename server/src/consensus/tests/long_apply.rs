@@ -79,9 +79,9 @@ async fn scene() {
         assert_eq!(follower.term(), term);
     }
     assert!(last_applied(leader) < index);
-    // A peer handshake needs these. If it had to wait, the leader's links would look broken, and it would hand over.
+    // Peer handshakes and forwarded writes need these. If it had to wait, the leader's links would look broken, and it would hand over.
     assert!(EnsembleView::incarnation_of(&**leader, follower.author.server).is_some());
-    assert!(!EnsembleView::has_kv(&**leader));
+    assert!(!leader.replica.handshake_facts().has_kv());
     let confirmed = confirm_leadership(&leader.raft, &leader.contact).await;
     assert!(confirmed >= Some(index));
 

@@ -229,14 +229,3 @@ fn only_a_settled_server_tells_whom_it_knows() {
         assert_eq!(status.member, settled);
     }
 }
-
-/// It would found an ensemble with other new servers, under an id that it derives from its lines.
-#[test]
-fn a_server_of_the_first_release_does_not_found_an_ensemble_with_this_one() {
-    let peer_admission = PeerAdmission::new(1, 3, &ServerLines::default(), None);
-    let probe = Probe {
-        cluster: 5,
-        server: 2,
-    };
-    assert_eq!(peer_admission.probed(probe).standing, Standing::Unsettled);
-}

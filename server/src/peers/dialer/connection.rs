@@ -17,13 +17,13 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
 use super::{HostCheck, Peers};
-use crate::peers::frame::{self, Framing};
+use crate::peers::frame;
+use crate::peers::handshake::UPGRADE_PATH;
 use crate::peers::names::{Names, Resolved};
-use crate::peers::reports::has_reports;
 use crate::peers::traffic::PeerTraffic;
 use crate::peers::wire::{
     self, Frame, FrameReader, FrameWriter, Hello, Kind, Lane, PeerIdentity, Refusal, RefusalCode,
-    Welcome,
+    VERSIONS, Welcome,
 };
 use crate::peers::{AddressBook, PeerError, PeerPolicy};
 use crate::security::tls::PeerTls;
@@ -158,8 +158,6 @@ impl Target {
 pub(super) struct Connection {
     pub(super) reader: FrameReader<ReadHalf>,
     pub(super) writer: FrameWriter<WriteHalf>,
-    /// The handshake has agreed on progress reports.
-    pub(super) has_reports: bool,
     /// Its address was remembered, so it may lead to any machine.
     pub(super) is_remembered: bool,
 }
@@ -189,7 +187,7 @@ impl Target {
         lane: Lane,
         term: u64,
     ) -> Result<(Connection, PeerIdentity), DialError> {
-        let (mut connection, Welcome { version, host }) = self.say_hello(lane, term).await?;
+        let (mut connection, Welcome { host, .. }) = self.say_hello(lane, term).await?;
         if let Err(refusal) = self.check_host(host, None).await {
             let server = self.server;
             return Err(DialError {
@@ -198,11 +196,9 @@ impl Target {
             });
         }
         self.traffic.set_identity(host);
-        connection.has_reports = has_reports(version, lane);
         let Connection { reader, writer, .. } = &mut connection;
-        reader.set_framing(Framing::of_version(version));
-        writer.set_framing(Framing::of_version(version));
         reader.handshake_done();
+        writer.handshake_done();
         reader.count_in(&self.traffic);
         writer.count_in(&self.traffic);
         Ok((connection, host))
@@ -218,7 +214,7 @@ impl Target {
         let known = known.filter(|known| known.cluster == from.cluster);
         let mut connection = connect(self, known.is_some()).await?;
         let hello = Hello {
-            versions: self.policy.versions(),
+            versions: VERSIONS,
             lane,
             from,
             to: server,
@@ -243,7 +239,11 @@ impl Target {
                 Err(self.unreachable(NOT_AT_REMEMBERED_ADDRESS))
             }
             Kind::Refused => {
-                let refusal = frame.decode().map_err(unreadable)?;
+                let mut refusal: Refusal = frame.decode().map_err(unreadable)?;
+                // An old release's own reason does not explain how to upgrade.
+                if refusal.code == RefusalCode::Version {
+                    refusal.reason = format!("{}; {UPGRADE_PATH}", refusal.reason);
+                }
                 Err(PeerError::Refused { server, refusal })
             }
             _ => Err(self.unreachable(frame.unexpected())),
@@ -320,7 +320,6 @@ pub(super) async fn connect(target: &Target, may_remember: bool) -> Result<Conne
                 return Ok(Connection {
                     reader,
                     writer,
-                    has_reports: false,
                     is_remembered,
                 });
             }

@@ -20,8 +20,7 @@ pub struct ForwardStream {
 }
 
 impl ForwardStream {
-    /// The terms of a link's streams must not decrease: a release before 0.4.0 knows only the term of the handshake, and
-    /// rejects the writes because it no longer leads that term.
+    /// The terms of a link's streams must not decrease, because a connection serves no term before that of its handshake.
     pub(super) async fn open(
         link: Arc<Link>,
         term: u64,
@@ -49,16 +48,6 @@ impl ForwardStream {
             .await
     }
 
-    /// Returns false if the leader runs an earlier release, so that lost writes go unnoticed.
-    pub(crate) fn has_reports(&self) -> bool {
-        self.loan.has_reports
-    }
-
-    /// Makes the next stream use a new connection, if one can be opened.
-    pub(crate) fn replace_connection(&mut self) {
-        self.loan.is_suspect = true;
-    }
-
     /// Resolves when the leader ends the stream or rejects a write, with the reason. After [`PeerError::Failed`], the connection
     /// may still be usable. Cancel safe.
     pub async fn ended(&mut self) -> PeerError {
@@ -68,8 +57,6 @@ impl ForwardStream {
             Ok(frame) => return self.loan.close(frame.unexpected()),
             Err(error) => return error,
         };
-        // An earlier release may discard further writes without closing the connection.
-        self.loan.is_suspect |= !self.loan.has_reports;
         match frame.decode() {
             Ok(reason) => PeerError::Failed { server, reason },
             Err(error) => self.loan.close(error),

@@ -149,19 +149,9 @@ impl Link {
         Some((since, slot.failure.as_ref()?.error.clone()))
     }
 
-    /// Sets the term that later handshakes name on the lane for forwarded writes. Returns true if it has changed.
-    pub(super) fn set_term(&self, term: u64) -> bool {
-        std::mem::replace(&mut self.lanes.slot(LaneId::Forward).lock().term, term) != term
-    }
-
-    /// Replaces the connection of a lane that has neither reports nor a borrower.
-    pub(super) fn renew_if_unmonitored(&self, id: LaneId) {
-        let slot = self.lanes.slot(id).lock();
-        let is_unmonitored = |it: &OpenLane| !it.connection.has_reports;
-        if slot.holder.is_none() && slot.open.as_ref().is_some_and(is_unmonitored) {
-            self.lanes.state.lock().on_abandoned(id);
-            self.lanes.work.notify_one();
-        }
+    /// Sets the term that later handshakes name on the lane for forwarded writes.
+    pub(super) fn set_term(&self, term: u64) {
+        self.lanes.slot(LaneId::Forward).lock().term = term;
     }
 
     /// Registers a borrower. A later one takes a lane over from an earlier one, such as a task of the previous term.
@@ -202,7 +192,6 @@ impl Link {
         if !open.connection.writer.is_empty() {
             return Err(target.unreachable("earlier requests are still being sent"));
         }
-        let has_reports = open.connection.has_reports;
         if slot.holder.as_ref().is_some_and(|it| it.ticket > ticket) {
             return Err(target.unreachable(TAKEN_OVER));
         }
@@ -222,8 +211,6 @@ impl Link {
             number,
             earlier_calls,
             host,
-            has_reports,
-            is_suspect: false,
             link: self,
         })
     }
@@ -274,8 +261,7 @@ impl Lanes {
                 return;
             }
         };
-        let has_reports = connection.has_reports;
-        if !self.state.lock().on_connected(id, has_reports, now) {
+        if !self.state.lock().on_connected(id, now) {
             return;
         }
         if slot.open.is_some() {
@@ -296,13 +282,10 @@ impl Lanes {
         }
     }
 
-    /// Without reports, the kernel's short timeout is the only way to notice that bytes do not arrive.
+    /// Reports show whether bytes arrive, so the lane needs no short timeout in the kernel.
     fn prepare(&self, id: LaneId, open: &mut OpenLane) -> io::Result<()> {
-        if open.connection.has_reports {
-            open.connection.writer.io().allow_pauses()?;
-            self.claim(id, open, &mut Context::from_waker(Waker::noop()))?;
-        }
-        Ok(())
+        open.connection.writer.io().allow_pauses()?;
+        self.claim(id, open, &mut Context::from_waker(Waker::noop()))
     }
 
     fn claim(&self, id: LaneId, open: &mut OpenLane, context: &mut Context<'_>) -> io::Result<()> {
@@ -379,12 +362,7 @@ impl Lanes {
         mut inbox: Option<&mut VecDeque<Frame>>,
         context: &mut Context<'_>,
     ) -> io::Result<()> {
-        let Connection {
-            reader,
-            writer,
-            has_reports,
-            ..
-        } = &mut open.connection;
+        let Connection { reader, writer, .. } = &mut open.connection;
         let reports_read = open.reports_read;
         while inbox.as_ref().is_none_or(|it| it.len() < INBOX_MAX) {
             let buffered = reader.buffered();
@@ -399,13 +377,12 @@ impl Lanes {
             let (frame, now) = (frame?.ok_or(io::ErrorKind::UnexpectedEof)?, Instant::now());
             let mut state = self.state.lock();
             match frame.kind {
-                Kind::Busy if *has_reports => {
+                Kind::Busy => {
                     open.reports_read += 1;
                     if state.on_report(id, frame.decode()?, writer.queued_bytes(), now) {
                         open.advanced_at = now;
                     }
                 }
-                Kind::Busy => state.on_response(id, false, now),
                 _ => {
                     state.on_response(id, open.unanswered_calls == 1, now);
                     open.unanswered_calls = open.unanswered_calls.saturating_sub(1);
@@ -453,9 +430,6 @@ pub(super) struct Loan {
     earlier_calls: u64,
     /// The process at the other end.
     pub(super) host: PeerIdentity,
-    pub(super) has_reports: bool,
-    /// The borrower doubts that the connection works, so it is replaced when the loan is dropped.
-    pub(super) is_suspect: bool,
 }
 
 impl Loan {
@@ -509,15 +483,12 @@ impl Loan {
         &mut self,
         queue: impl FnOnce(&mut FrameWriter<WriteHalf>, u64) -> Result<(), WireError>,
     ) -> Result<u64, PeerError> {
-        self.with(|lanes, slot| {
+        self.with(|_, slot| {
             let call = slot.calls + 1;
             let open = slot.lent()?;
             queue(&mut open.connection.writer, call).map_err(|error| error.to_string())?;
             open.unanswered_calls += 1;
             slot.calls = call;
-            if !self.has_reports {
-                lanes.state.lock().on_call(self.id, Instant::now());
-            }
             Ok(call)
         })
     }
@@ -568,9 +539,8 @@ impl Loan {
 impl Drop for Loan {
     fn drop(&mut self) {
         self.with(|lanes, slot| {
-            let is_in_use = |it: &mut OpenLane| {
-                self.is_suspect || it.unanswered_calls > 0 || !it.connection.writer.is_empty()
-            };
+            let is_in_use =
+                |it: &mut OpenLane| it.unanswered_calls > 0 || !it.connection.writer.is_empty();
             // A short request must not be left over.
             lanes.write_leftovers(self.id, slot);
             if slot.lent().is_ok_and(is_in_use) {

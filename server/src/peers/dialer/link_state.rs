@@ -14,16 +14,12 @@
 //! - A lane has at most one connection and one dial. A receiver therefore admits a lane's connections in the order of their use.
 //! - Only an `Open` lane accepts requests.
 //! - While the control lane is not `Open`, the others are dialled only on request, so an absent peer costs one dial at a time.
-//!
-//! A peer of an earlier release sends no reports, so none is ever overdue. Its lanes for heartbeats and control requests make
-//! progress by responding. Borrowers of the other lanes abandon them after a timeout of their own.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::peers::reports::{LaneId, Report};
-use crate::peers::wire::Lane;
 
 /// Progress is overdue after two and a half report intervals, plus [`ROUND_TRIPS`].
 pub(in crate::peers) const PROGRESS_TIMEOUT: Duration = Duration::from_millis(1250);
@@ -51,9 +47,6 @@ pub(super) enum State {
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     at: Instant,
-    has_reports: bool,
-    /// A peer without reports owes a response that needs no disk write.
-    owes_response: bool,
     /// A borrower has given up requests that are still in flight, and would delay those of the next one.
     is_abandoned: bool,
     /// The counts of both sides at the last report.
@@ -78,10 +71,7 @@ struct LaneState {
 
 impl LaneState {
     fn deadline(&self, timeout: Duration) -> Option<Instant> {
-        let watched = self
-            .progress
-            .filter(|it| it.has_reports || it.owes_response);
-        watched.map(|it| it.at + timeout)
+        self.progress.map(|it| it.at + timeout)
     }
 
     fn is_overdue(&self, timeout: Duration, now: Instant) -> bool {
@@ -139,22 +129,11 @@ impl LinkState {
         lane.state != State::Open && !std::mem::replace(&mut lane.is_requested, true)
     }
 
-    /// A request that has a response was queued.
-    pub(super) fn on_call(&mut self, id: LaneId, now: Instant) {
-        if let Some(progress) = &mut self.lane(id).progress
-            && !progress.has_reports
-            && !progress.owes_response
-            && matches!(id.kind(), Lane::Control | Lane::Heartbeat)
-        {
-            (progress.owes_response, progress.at) = (true, now);
-        }
-    }
-
     /// A response, or a part of one, has arrived. `is_last` is true if every call has now been answered.
     pub(super) fn on_response(&mut self, id: LaneId, is_last: bool, now: Instant) {
         let lane = self.lane(id);
         if let Some(progress) = lane.progress.as_mut().filter(|_| is_last) {
-            (progress.owes_response, progress.is_abandoned) = (false, false);
+            progress.is_abandoned = false;
         }
         lane.on_progress(now);
     }
@@ -199,7 +178,7 @@ impl LinkState {
     }
 
     /// A dial has completed its handshake. Returns false if the old connection has recovered, and is kept.
-    pub(super) fn on_connected(&mut self, id: LaneId, has_reports: bool, now: Instant) -> bool {
+    pub(super) fn on_connected(&mut self, id: LaneId, now: Instant) -> bool {
         let lane = self.lane(id);
         lane.is_dialling = false;
         if lane.state == State::Open {
@@ -208,8 +187,6 @@ impl LinkState {
         lane.set_open();
         lane.progress = Some(Progress {
             at: now,
-            has_reports,
-            owes_response: false,
             is_abandoned: false,
             received_bytes: 0,
             sent_bytes: 0,

@@ -1,7 +1,6 @@
 //! The receiving end of one lane: reads its requests, writes its responses, and reports its progress.
 
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -78,28 +77,19 @@ pub(super) struct Inbound<'a> {
     pub(super) claimant: Claimant<'a>,
     pub(super) freshness: Freshness,
     is_claimed: bool,
-    /// `None` if the dialler runs an earlier release.
-    next_report: Option<Pin<Box<Sleep>>>,
+    next_report: Pin<Box<Sleep>>,
 }
 
 impl<'a> Inbound<'a> {
-    pub(super) fn new(
-        (reader, writer): (Reader, Writer),
-        claimant: Claimant<'a>,
-        has_reports: bool,
-    ) -> Self {
+    pub(super) fn new((reader, writer): (Reader, Writer), claimant: Claimant<'a>) -> Self {
         Self {
             reader,
             writer,
             claimant,
             freshness: Freshness::default(),
             is_claimed: false,
-            next_report: has_reports.then(|| Box::pin(tick(REPORT_INTERVAL))),
+            next_report: Box::pin(tick(REPORT_INTERVAL)),
         }
-    }
-
-    pub(super) fn has_reports(&self) -> bool {
-        self.next_report.is_some()
     }
 
     /// Returns the next request, or `None` at the end of the connection. Writes responses and reports in the meantime, and
@@ -108,11 +98,8 @@ impl<'a> Inbound<'a> {
         loop {
             let may_read = !is_busy && self.writer.unsent_bytes() < UNSENT_BYTES_MAX;
             let report_is_due = async {
-                let Some(next_report) = &mut self.next_report else {
-                    return pending().await;
-                };
-                next_report.as_mut().await;
-                next_report.as_mut().reset(next_tick(REPORT_INTERVAL));
+                self.next_report.as_mut().await;
+                self.next_report.as_mut().reset(next_tick(REPORT_INTERVAL));
             };
             let frame = tokio::select! {
                 biased;
@@ -131,9 +118,7 @@ impl<'a> Inbound<'a> {
                 frame = self.reader.next(), if may_read => frame?,
             };
             match frame {
-                Some(frame) if frame.kind == Kind::Busy && self.has_reports() => {
-                    self.on_claim(&frame)?;
-                }
+                Some(frame) if frame.kind == Kind::Busy => self.on_claim(&frame)?,
                 frame => return Ok(frame),
             }
         }

@@ -17,7 +17,7 @@ use futures_util::stream::FuturesOrdered;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::inbound::Inbound;
 use super::{Ended, Reader, Writer};
@@ -123,8 +123,7 @@ async fn take_forwards<S: Service>(
             inbound.writer.queue(Kind::ForwardEnded, 0, &reason)?;
             continue;
         }
-        // The old stream ends between two frames, so none of its writes can follow those of this one. An earlier release
-        // sends no claim.
+        // The old stream ends between two frames, so none of its writes can follow those of this one.
         if turn.is_none() {
             let waiting = inbound.claimant.claim(LaneId::Forward).lock_owned();
             turn = tokio::select! {
@@ -133,7 +132,7 @@ async fn take_forwards<S: Service>(
                 turn = inbound.while_busy(waiting) => Some(turn?),
             };
         }
-        // The connection serves the term of its handshake and all later ones. Releases before 0.4.0 send 0.
+        // The connection serves the term of its handshake and all later ones.
         let term = frame.call.max(hello.term);
         stream.take_if(|(current, _)| *current < term);
         let open = || (term, service.open_forwarded(hello.from.server, term));
@@ -331,9 +330,6 @@ async fn serve_control<S: Service>(
 ) -> Result<(), Ended> {
     // Dropped with the connection, because the peer can then no longer receive the responses.
     let mut answers: JoinSet<Result<Vec<u8>, WireError>> = JoinSet::new();
-    let mut busy = interval(REPORT_INTERVAL);
-    busy.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let has_reports = inbound.has_reports();
     loop {
         tokio::select! {
             frame = inbound.next(answers.len() >= ANSWERS_MAX) => match frame? {
@@ -348,10 +344,6 @@ async fn serve_control<S: Service>(
             Some(answer) = answers.join_next(), if !answers.is_empty() => {
                 let frame = answer.map_err(io::Error::other)??;
                 inbound.writer.queue_frame(&frame);
-            }
-            // An earlier release closes a connection that is silent during a request.
-            _ = busy.tick(), if !answers.is_empty() && !has_reports => {
-                inbound.writer.queue(Kind::Busy, 0, &())?;
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::io;
 
+use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncWriteExt;
@@ -71,14 +72,7 @@ fn every_form_of_a_message_survives_the_way_and_no_piece_of_one_is_taken_for_it(
         check(&Refusal::new(RefusalCode::from(code), "the reason"));
     }
     for standing in 1..=4 {
-        check(&Probed {
-            cluster: 5,
-            server: 2,
-            run: 9,
-            standing: Standing::try_from(standing).unwrap(),
-            known: Some(4),
-            member: true,
-        });
+        check(&Standing::try_from(standing).unwrap());
     }
     check(&Appended::UpTo(None));
     check(&PeerRequest::ReadIndex {
@@ -198,20 +192,6 @@ fn messages_between_servers_have_the_bytes_of_version_1_and_no_piece_is_taken_fo
     check_bytes(Kind::Welcome, 2, &welcome, expected);
     let refusal = Refusal::new(RefusalCode::Stranger, "why");
     check_bytes(Kind::Refused, 3, &refusal, b"\x92\x05\xa3why");
-    let probe = Probe {
-        cluster: 5,
-        server: 1,
-    };
-    check_bytes(Kind::Probe, 4, &probe, b"\x92\x05\x01");
-    let probed = Probed {
-        cluster: 5,
-        server: 2,
-        run: 9,
-        standing: Standing::Settled,
-        known: Some(4),
-        member: true,
-    };
-    check_bytes(Kind::Probed, 5, &probed, b"\x96\x05\x02\x09\x04\x04\xc3");
     let rejoin = |run| Rejoin {
         cluster: 5,
         server: 1,
@@ -482,11 +462,15 @@ fn the_fields_of_a_status_keep_their_names() {
     assert_eq!(body[1..], [&expected[1..], b"\xa7time_ms\x0d"].concat());
 }
 
-fn frames() -> BytesMut {
-    let mut out = BytesMut::new();
+/// Two frames of a lane.
+fn frames() -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut writer = FrameWriter::new(&mut out);
+    writer.handshake_done();
     let request = PeerRequest::ReadIndex { touched: vec![7] };
-    encode(&mut out, Kind::Request, 41, &request).unwrap();
-    encode(&mut out, Kind::Append, 42, &append()).unwrap();
+    writer.queue(Kind::Request, 41, &request).unwrap();
+    writer.queue(Kind::Append, 42, &append()).unwrap();
+    writer.flush().now_or_never().unwrap().unwrap();
     out
 }
 
@@ -501,6 +485,7 @@ async fn frames_come_out_whole_whatever_pieces_they_arrive_in() {
             }
         });
         let mut reader = FrameReader::new(receiver);
+        reader.handshake_done();
         let first = reader.next().await.unwrap().unwrap();
         assert_eq!((first.kind, first.call), (Kind::Request, 41));
         let second = reader.next().await.unwrap().unwrap();
@@ -514,10 +499,11 @@ async fn frames_come_out_whole_whatever_pieces_they_arrive_in() {
 #[tokio::test]
 async fn a_stream_that_ends_within_a_frame_is_an_error_and_between_two_is_not() {
     let frames = frames();
-    let mut first = frames.clone();
-    first.truncate(frames.len() - body(&append()).len() - HEAD_BYTES - 4);
+    // A frame also has a length and two checksums.
+    let first = &frames[..frames.len() - body(&append()).len() - HEAD_BYTES - 3 * 4];
     for length in 0..frames.len() {
         let mut reader = FrameReader::new(&frames[..length]);
+        reader.handshake_done();
         let mut whole = 0;
         let end = loop {
             match reader.next().await {
@@ -548,13 +534,18 @@ async fn a_frame_that_cannot_be_is_refused_before_its_bytes_are_there() {
     let announced = u32::try_from(HANDSHAKE_BYTES_MAX + 1).unwrap();
     let error = read(&announced.to_be_bytes(), false).await;
     assert!(matches!(error, WireError::TooLong { limit, .. } if limit == HANDSHAKE_BYTES_MAX));
-    let error = read(&u32::MAX.to_be_bytes(), true).await;
-    assert!(matches!(error, WireError::TooLong { limit, .. } if limit == FRAME_BYTES_MAX));
-    let error = read(&8_u32.to_be_bytes(), true).await;
+    let checked = |length: u32| {
+        let length = length.to_be_bytes();
+        [length, crc32c::crc32c(&length).to_be_bytes()].concat()
+    };
+    let error = read(&checked(u32::MAX), true).await;
+    // The limit of a lane allows for the two checksums.
+    assert!(matches!(error, WireError::TooLong { limit, .. } if limit == FRAME_BYTES_MAX + 8));
+    let error = read(&checked(16), true).await;
     assert!(matches!(error, WireError::TooShort));
     let mut unknown = vec![0, 0, 0, 9, 255];
     unknown.extend([0; 8]);
-    let error = read(&unknown, true).await;
+    let error = read(&unknown, false).await;
     assert!(matches!(error, WireError::UnknownKind(255)));
 }
 
@@ -566,14 +557,11 @@ async fn a_stranger_is_told_from_a_peer_by_the_first_bytes() {
 
     let mut bytes = Vec::new();
     let mut writer = FrameWriter::new(&mut bytes);
-    let probe = Probe {
-        cluster: 1,
-        server: 2,
-    };
-    let sent = send_first_frame(&mut writer, Kind::Probe, &probe);
+    let asked = StatusAsked::default();
+    let sent = send_first_frame(&mut writer, Kind::StatusAsked, &asked);
     sent.await.unwrap();
     let frame = read_first_frame(&mut FrameReader::new(&bytes[..])).await;
-    assert_eq!(frame.unwrap().decode::<Probe>().unwrap(), probe);
+    assert_eq!(frame.unwrap().decode::<StatusAsked>().unwrap(), asked);
 }
 
 /// A failed response must not leave half a frame before the next one.
@@ -588,7 +576,7 @@ async fn a_frame_that_does_not_encode_leaves_nothing_behind() {
             Err(S::Error::custom("broken"))
         }
     }
-    let mut out = frames();
+    let mut out = BytesMut::from(&frames()[..]);
     let before = out.clone();
     encode(&mut out, Kind::Response, 1, &Broken).unwrap_err();
     assert_eq!(out, before);
@@ -600,7 +588,7 @@ proptest! {
     fn any_bytes_are_a_message_or_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode::<Hello>(&bytes);
         let _ = decode::<Refusal>(&bytes);
-        let _ = decode::<Probed>(&bytes);
+        let _ = decode::<ServerStatus>(&bytes);
         let _ = decode::<PeerRequest>(&bytes);
         let _ = decode::<PeerResponse>(&bytes);
         let _ = decode::<Appended>(&bytes);

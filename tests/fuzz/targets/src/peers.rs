@@ -7,10 +7,9 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use quorate_server::peers::wire;
 use quorate_server::peers::wire::{
-    Append, Appended, Forward, Frame, FrameReader, Hello, Kind, PeerRequest, PeerResponse, Probe,
-    Probed, Refusal, Rejoin, ServerStatus, SnapshotBegin, SnapshotChunk, SnapshotTaken,
+    self, Append, Appended, Forward, Frame, FrameReader, FrameWriter, Hello, Kind, PeerRequest,
+    PeerResponse, Refusal, Rejoin, ServerStatus, SnapshotBegin, SnapshotChunk, SnapshotTaken,
     StatusAsked, Transfer, Transferred, VoteAsked, Voted, Welcome,
 };
 use serde::Serialize;
@@ -19,7 +18,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::chunks::Chunks;
 
-/// The first bytes of a connection; see `peer_port/frame.rs`.
+/// The first bytes of a connection; see `peers/frame.rs`.
 const MAGIC: &[u8] = b"QuPeers\x01";
 
 /// One message: the first byte is the kind of frame it stands in.
@@ -36,64 +35,66 @@ pub fn peer_messages(input: &[u8]) {
     }
 }
 
-/// A connection in chunks, as the one who is dialled reads it. The frames are those in the bytes,
-/// however these are split.
+/// A connection in chunks, as the listener reads it. The frames do not depend on how the bytes are split.
+///
+/// A fuzzer rarely finds a checksum, so the input is also taken as frames without checksums, which are sent on a lane.
 pub fn peer_stream(input: &[u8]) {
-    let Some((chunks, mut expected)) = Chunks::of(input) else {
+    let Some((chunks, whole)) = Chunks::of(input) else {
         return;
     };
-    let mut reader = FrameReader::new(Arriving(chunks));
-    let mut limit = HANDSHAKE_BYTES_MAX;
-    match now(wire::read_first_frame(&mut reader)) {
-        Err(_) => {
-            let rest = expected.strip_prefix(MAGIC);
-            assert!(rest.is_none_or(|rest| plain_frame(rest, limit).is_none()));
-            return;
-        }
-        Ok(hello) => {
-            let rest = expected.strip_prefix(MAGIC).expect("it begins like that");
-            expected = same_frame(&hello, rest, limit);
-            check_frame(hello);
-        }
+    assert_eq!(read_connection(Arriving(chunks)), read_connection(whole));
+
+    // The first byte says how the stream is split.
+    let (mut lane, mut sent) = (vec![input[0]], Vec::new());
+    let mut writer = FrameWriter::new(&mut lane);
+    writer.handshake_done();
+    let mut rest = whole.strip_prefix(MAGIC).unwrap_or(whole);
+    while let Some((kind, call, body, after)) = plain_frame(rest) {
+        writer
+            .queue_encoded(kind, call, body)
+            .expect("the frame is short");
+        sent.push((kind, call, BytesMut::from(body)));
+        rest = after;
     }
+    now(writer.flush()).expect("memory takes everything");
+    let (chunks, _) = Chunks::of(&lane).expect("there is a first byte");
+    let mut reader = FrameReader::new(Arriving(chunks));
     reader.handshake_done();
-    limit = FRAME_BYTES_MAX;
+    assert_eq!(read_frames(&mut reader), (sent, true));
+}
+
+/// The kind, call number and body of each frame, and whether the stream has ended without an error.
+type Frames = (Vec<(Kind, u64, BytesMut)>, bool);
+
+/// Returns the body of the first frame, and the frames after it.
+fn read_connection(io: impl AsyncRead + Unpin) -> Option<(BytesMut, Frames)> {
+    let mut reader = FrameReader::new(io);
+    let first = now(wire::read_first_frame(&mut reader)).ok()?;
+    reader.handshake_done();
+    Some((first.body, read_frames(&mut reader)))
+}
+
+fn read_frames(reader: &mut FrameReader<impl AsyncRead + Unpin>) -> Frames {
+    let mut frames = Vec::new();
     loop {
         match now(reader.next()) {
             Ok(Some(frame)) => {
-                expected = same_frame(&frame, expected, limit);
+                frames.push((frame.kind, frame.call, frame.body.clone()));
                 check_frame(frame);
             }
-            Ok(None) => return assert!(expected.is_empty(), "nothing is lost"),
-            Err(_) => {
-                return assert!(plain_frame(expected, limit).is_none(), "a frame is lost");
-            }
+            end => return (frames, end.is_ok()),
         }
     }
 }
 
-/// Those of `peer_port/frame.rs`.
-const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
-const FRAME_BYTES_MAX: usize = (256 << 20) + (8 << 20);
-
-/// The frame at the front: kind, call, body and what follows. The same again, in the plainest way.
-fn plain_frame(stream: &[u8], limit: usize) -> Option<(Kind, u64, &[u8], &[u8])> {
+/// Parses a frame without checksums. Returns its kind, call number and body, and the bytes after it.
+fn plain_frame(stream: &[u8]) -> Option<(Kind, u64, &[u8], &[u8])> {
     let (length, rest) = stream.split_first_chunk()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    let (frame, rest) = rest.split_at_checked(length).filter(|_| length <= limit)?;
+    let (frame, rest) = rest.split_at_checked(length)?;
     let (kind, frame) = frame.split_first()?;
     let (call, body) = frame.split_first_chunk()?;
     Some((Kind::of(*kind)?, u64::from_be_bytes(*call), body, rest))
-}
-
-/// Checks that `frame` is the one at the front of `stream`; returns what follows it.
-fn same_frame<'a>(frame: &Frame, stream: &'a [u8], limit: usize) -> &'a [u8] {
-    let (kind, call, body, rest) = plain_frame(stream, limit).expect("no frame is made up");
-    assert_eq!(
-        (frame.kind, frame.call, &frame.body[..]),
-        (kind, call, body)
-    );
-    rest
 }
 
 /// Bytes that are always ready, a chunk at a time.
@@ -125,8 +126,7 @@ fn check_frame(frame: Frame) {
         Kind::Hello => check::<Hello>(&frame),
         Kind::Welcome => check::<Welcome>(&frame),
         Kind::Refused => check::<Refusal>(&frame),
-        Kind::Probe => check::<Probe>(&frame),
-        Kind::Probed => check::<Probed>(&frame),
+        Kind::Probe => check::<(u64, u64)>(&frame),
         Kind::Rejoin => check::<Rejoin>(&frame),
         Kind::StatusAsked => check::<StatusAsked>(&frame),
         Kind::Status => check::<ServerStatus>(&frame),

@@ -6,7 +6,7 @@ use super::*;
 use crate::bootstrap::rules::origin::{Kind, Source};
 use crate::membership::peer_admission::PeerAdmission;
 use crate::peers::AddressBook;
-use crate::peers::wire::{History, Probed};
+use crate::peers::wire::History;
 use crate::system::network::SystemNetwork;
 
 const THREE: [&str; 3] = ["here:2888:3888", "two:2888:3888", "three:2888:3888"];
@@ -34,20 +34,13 @@ fn with_applicant<T>(addresses: &[&str], test: impl FnOnce(Applicant<'_>) -> T) 
     })
 }
 
-/// From an earlier release.
+/// A response without a report.
 fn plain(server: u64, standing: Standing) -> Response {
-    let probed = Probed {
-        cluster: 0xe,
-        server,
-        run: 0,
-        standing,
-        known: None,
-        member: false,
-    };
     let status = ServerStatus {
+        cluster: 0xe,
         lines: Some(lines(&THREE).to_texts()),
         history: Some(History::default()),
-        ..probed.into()
+        ..ServerStatus::of(server, standing)
     };
     let report = None;
     Response { status, report }

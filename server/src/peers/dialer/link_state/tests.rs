@@ -17,11 +17,11 @@ impl Test {
         Self { link, now }
     }
 
-    fn with_open(id: LaneId, has_reports: bool) -> Self {
+    fn with_open(id: LaneId) -> Self {
         let mut test = Self::new();
         assert!(test.link.request(id));
         assert_eq!(test.after(Duration::ZERO), [id]);
-        assert!(test.link.on_connected(id, has_reports, test.now));
+        assert!(test.link.on_connected(id, test.now));
         test
     }
 
@@ -53,7 +53,7 @@ fn an_idle_a_slow_and_a_busy_receiver_keep_their_connections() {
         |_| (0, 1 << 20, true),
     ];
     for receiver in receivers {
-        let mut test = Test::with_open(Replication, true);
+        let mut test = Test::with_open(Replication);
         for count in 0..100 {
             assert_eq!(test.after(REPORT_INTERVAL), []);
             let (received, sent, is_busy) = receiver(count);
@@ -64,20 +64,20 @@ fn an_idle_a_slow_and_a_busy_receiver_keep_their_connections() {
 
 #[test]
 fn a_connection_that_reports_but_receives_nothing_is_replaced() {
-    let mut test = Test::with_open(Forward, true);
+    let mut test = Test::with_open(Forward);
     for _ in 0..3 {
         assert_eq!(test.after(REPORT_INTERVAL), []);
         test.report(Forward, 0, 10_000, false);
     }
     assert_eq!(test.after(REPORT_INTERVAL), [Forward]);
     assert_eq!(test.link.state(Forward), State::Replacing);
-    assert!(test.link.on_connected(Forward, true, test.now));
+    assert!(test.link.on_connected(Forward, test.now));
     assert_eq!(test.link.state(Forward), State::Open);
 }
 
 #[test]
 fn a_silent_connection_is_kept_for_as_long_as_no_other_can_be_opened() {
-    let mut test = Test::with_open(Control, true);
+    let mut test = Test::with_open(Control);
     test.link.set_standing(&[Control]);
     assert_eq!(
         test.link.next_poll(test.now),
@@ -97,16 +97,16 @@ fn a_silent_connection_is_kept_for_as_long_as_no_other_can_be_opened() {
 
 #[test]
 fn a_connection_that_recovers_during_the_handshake_is_kept() {
-    let mut test = Test::with_open(Heartbeat, true);
+    let mut test = Test::with_open(Heartbeat);
     assert_eq!(test.after(PROGRESS_TIMEOUT), [Heartbeat]);
     assert_eq!(test.after(PROGRESS_TIMEOUT), [], "one dial at a time");
     test.link.on_response(Heartbeat, false, test.now);
-    assert!(!test.link.on_connected(Heartbeat, true, test.now));
+    assert!(!test.link.on_connected(Heartbeat, test.now));
 }
 
 #[test]
 fn distance_extends_the_timeout() {
-    let (mut test, round_trip) = (Test::with_open(Control, true), Duration::from_secs(1));
+    let (mut test, round_trip) = (Test::with_open(Control), Duration::from_secs(1));
     let deadline = test.now + PROGRESS_TIMEOUT + ROUND_TRIPS * round_trip;
     assert_eq!(test.link.poll(round_trip, deadline - round_trip), []);
     assert_eq!(test.link.poll(round_trip, deadline), [Control]);
@@ -115,34 +115,20 @@ fn distance_extends_the_timeout() {
 #[test]
 fn an_abandoned_connection_is_replaced_unless_it_drains_or_no_other_can_be_opened() {
     let abandoned = || {
-        let mut test = Test::with_open(Replication, true);
+        let mut test = Test::with_open(Replication);
         test.link.on_abandoned(Replication);
         assert_eq!(test.after(Duration::ZERO), [Replication]);
         test.report(Replication, 1, 10_000, false);
         test
     };
     let mut test = abandoned();
-    assert!(test.link.on_connected(Replication, true, test.now));
+    assert!(test.link.on_connected(Replication, test.now));
 
     let mut test = abandoned();
     test.link.on_response(Replication, true, test.now);
-    assert!(!test.link.on_connected(Replication, true, test.now));
+    assert!(!test.link.on_connected(Replication, test.now));
 
     assert_eq!(abandoned().fail(Replication), State::Open);
-}
-
-#[test]
-fn an_earlier_release_is_overdue_only_with_a_response_that_needs_no_disk() {
-    for (id, is_prompt) in [(Control, true), (Heartbeat, true), (Replication, false)] {
-        let mut test = Test::with_open(id, false);
-        assert_eq!(test.after(HOUR), []);
-        test.link.on_call(id, test.now);
-        assert_eq!(test.after(REPORT_INTERVAL), []);
-        test.link.on_response(id, true, test.now);
-        assert_eq!(test.after(HOUR), []);
-        test.link.on_call(id, test.now);
-        assert_eq!(test.after(PROGRESS_TIMEOUT) == [id], is_prompt, "{id:?}");
-    }
 }
 
 #[test]
@@ -160,6 +146,6 @@ fn standing_lanes_wait_for_the_control_lane_unless_they_are_requested() {
     assert_eq!(test.link.next_poll(test.now), Some(test.now + RETRY_PAUSE));
     assert_eq!(test.after(BACKGROUND_RETRY_PAUSE), [Control, Heartbeat]);
 
-    test.link.on_connected(Control, true, test.now);
+    test.link.on_connected(Control, test.now);
     assert_eq!(test.after(Duration::ZERO), [Forward]);
 }
