@@ -117,8 +117,7 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
         dl.figures { @for (name, number) in figures { div { dt { (name) } dd { (number) } } } }
         h2 { "Servers" }
         div.servers { (table(headings, reports.iter().map(row), "")) }
-        p.none { "Lag is in log entries. Latencies cover the last few minutes. Clients are ZooKeeper connections. A server \
-            that runs an earlier release appears as not responding." }
+        p.none { "Lag is in log entries. Latencies cover the last few minutes. Clients are ZooKeeper connections." }
         @for finding in &diagnosis.findings {
             p { (badge(false, if finding.is_fault { "fault" } else { "slow" })) " " (finding.explanation) }
         }

@@ -79,7 +79,7 @@ impl History {
             div.history { (rows) }
             @if self.tenures.len() > TENURES_SHOWN { p.none { code { "quorate who --history" } " lists older ones." } }
             @for server in &self.missing_servers {
-                p.none { "Server " (server) " is down or runs an earlier release: details that only it has seen are missing." }
+                p.none { "Server " (server) " is not responding: details that only it has seen are missing." }
             }
         }
     }

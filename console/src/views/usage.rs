@@ -54,7 +54,7 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
     Ok(html! {
         h1 { "Usage" }
         @for server in &usage.missing_servers {
-            p.trouble { "The clients of server " (server) " are missing: it is down or runs an earlier release." }
+            p.trouble { "The clients of server " (server) " are missing: it is not responding." }
         }
         h2 { "Busiest clients" }
         (table(headings, clients, "No client is connected."))

@@ -91,7 +91,7 @@ impl Health {
         })
     }
 
-    /// The probe needs no new connection, and the first release knows only the status request.
+    /// The probe needs no new connection, but fails if its connection leads to a process that has since restarted.
     pub(crate) async fn responds(&self, server: u64) -> bool {
         self.probe(server, &self.own_vitals()).await || matches!(self.ask(server).await, (_, Ok(_)))
     }

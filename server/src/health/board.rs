@@ -93,13 +93,8 @@ impl Board {
         }
     }
 
-    /// `None` is the response of an earlier release.
-    pub(super) fn on_report(&self, server: u64, vitals: Option<Vitals>, now: Instant) {
+    pub(super) fn on_report(&self, server: u64, vitals: Vitals, now: Instant) {
         let mut inner = self.inner.lock();
-        let Some(vitals) = vitals else {
-            inner.reports.remove(&server);
-            return;
-        };
         let is_full = inner.targets.len() >= TARGETS_MAX;
         match inner.targets.back_mut() {
             Some(last) if last.index >= vitals.applied => {}
@@ -135,20 +130,15 @@ impl Board {
         report.filter(|it| it.is_current(now))
     }
 
-    /// Returns the last report about its memory of each peer that has responded since this server started. An earlier release
-    /// reports nothing, and counts as unlimited.
+    /// Returns the last report about its memory of each peer that has responded since this server started.
     pub(crate) fn memory_reports(&self, now: Instant) -> BTreeMap<u64, PeerMemory> {
         let inner = self.inner.lock();
-        let known = |report: Option<MemoryReport>, is_recent| PeerMemory {
-            report: report.unwrap_or_default(),
-            is_recent,
+        let memory = |it: &Received| PeerMemory {
+            report: it.vitals.memory.unwrap_or_default(),
+            is_recent: it.is_current(now),
         };
-        let responding = inner.probes.iter().filter(|it| it.1.round_trips.is_some());
-        let mut reports: BTreeMap<_, _> = responding.map(|it| (*it.0, known(None, true))).collect();
-        for (server, it) in &inner.reports {
-            reports.insert(*server, known(it.vitals.memory, it.is_current(now)));
-        }
-        reports
+        let reports = inner.reports.iter();
+        reports.map(|(server, it)| (*server, memory(it))).collect()
     }
 
     pub(crate) fn set_delivery(

@@ -26,7 +26,7 @@ const SLOW_US: u64 = 50_000;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Diagnosis {
-    /// By server ID. Members that have never reported, such as those of earlier releases, are missing.
+    /// By server ID. Members that have never reported are missing.
     pub members: BTreeMap<u64, MemberHealth>,
     pub findings: Vec<Finding>,
 }

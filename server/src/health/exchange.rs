@@ -50,7 +50,7 @@ impl Health {
     pub(crate) fn answer_vitals(&self, from: u64, vitals: Vitals) -> Vitals {
         if self.raft.view().members().get_node(&from).is_some() {
             self.peers.traffic_with(from).on_status_request();
-            self.on_report(from, Some(vitals));
+            self.on_report(from, vitals);
         }
         self.own_vitals()
     }
@@ -83,7 +83,7 @@ impl Health {
         }
     }
 
-    /// Exchanges a status with the voters now, without the further questions for earlier releases.
+    /// Exchanges a status with the voters now.
     pub(crate) async fn probe_voters(&self) {
         let (own, voters) = (self.own_vitals(), self.raft.view().other_voters());
         join_all(voters.iter().map(|voter| self.probe(*voter, &own))).await;
@@ -114,9 +114,8 @@ impl Health {
         let (begun, sent_ms) = (Instant::now(), self.clock.wall_ms());
         let message = Message::Vitals(own.clone());
         let response = message.send(&self.peers, server, INTERVAL).await;
-        // An earlier release responds with an error.
-        let has_responded = matches!(response, Ok(_) | Err(PeerError::Failed { .. }));
         let (vitals, now): (Option<Vitals>, _) = (response.ok(), Instant::now());
+        let has_responded = vitals.is_some();
         clocks::compare(
             self,
             server,
@@ -131,20 +130,18 @@ impl Health {
             }
             self.board.on_probe(server, took, now);
         }
-        if has_responded {
+        if let Some(vitals) = vitals {
             self.on_report(server, vitals);
         }
         has_responded
     }
 
-    fn on_report(&self, server: u64, vitals: Option<Vitals>) {
+    fn on_report(&self, server: u64, vitals: Vitals) {
         // The limit keeps the timeouts that are derived from it in range.
-        let sync_us = vitals.as_ref().map_or(0, |it| it.sync_us.min(SYNC_MAX_US));
+        let sync_us = vitals.sync_us.min(SYNC_MAX_US);
         let traffic = self.peers.traffic_with(server);
         traffic.sync_us.store(sync_us, Relaxed);
-        if let Some(vitals) = &vitals {
-            features::on_status(self, server, vitals);
-        }
+        features::on_status(self, server, &vitals);
         self.board.on_report(server, vitals, Instant::now());
     }
 

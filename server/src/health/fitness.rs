@@ -93,8 +93,7 @@ impl Reports {
             self.vitals.get(&server),
             self.vitals.contains_key(&self.own),
         ) else {
-            // It responds without a report, so it runs an earlier release.
-            return true;
+            return false;
         };
         let mut reached = self
             .other_voters(server)

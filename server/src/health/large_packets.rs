@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use super::Health;
 use super::exchange::INTERVAL;
 use super::messages::Message;
-use crate::peers::PeerError;
 use crate::raft::leadership::Leadership;
 use crate::raft::timings::RESPONSE_TIMEOUT;
 use crate::system::ticks::tick;
@@ -64,8 +63,7 @@ pub(crate) async fn test_link(health: &Health, server: u64) -> bool {
         let padding = Bytes::from_static(padding);
         let message = Message::Echo(Echo { padding });
         let response = message.send::<Echo>(peers, server, RESPONSE_TIMEOUT);
-        // An earlier release rejects the request, which it has therefore received.
-        matches!(response.await, Ok(_) | Err(PeerError::Failed { .. }))
+        response.await.is_ok()
     };
     let before = receiving_bytes(health, server);
     let has_passed = echo(&PADDING).await;

@@ -1,4 +1,4 @@
-//! The messages that servers send each other, apart from those that the frozen `PeerRequest` encodes.
+//! The messages that servers send each other, apart from those that `PeerRequest` encodes.
 //!
 //! A message travels as a name and a body (see `peers/extra.rs`). The names of messages and of their fields are part of the
 //! peer protocol; [`Message`] itself is free to change.
@@ -55,9 +55,9 @@ messages! {
     Usage(NoFields) = "usage",
     /// The receiver's history of lock holders.
     LockHistory(HistoryQuery) = "lock_history",
-    /// Whether the receiver can apply version 4 of the command format. Only exchanged with earlier releases.
+    /// Whether the receiver can apply version 4 of the command format. Only release 0.5 sends it.
     ExtendedKvRequests(NoFields) = "extended-kv-requests",
-    /// Whether the receiver can apply version 5 of the command format. Only exchanged with earlier releases.
+    /// Whether the receiver can apply version 5 of the command format. Only release 0.5 sends it.
     Advances(NoFields) = "advances",
 }
 

@@ -236,7 +236,7 @@ fn lag_is_the_age_of_the_oldest_progress_that_is_not_applied_here() {
         ..Vitals::default()
     };
     for second in 1..=1000 {
-        board.on_report(2, Some(with(second * 10)), at(second));
+        board.on_report(2, with(second * 10), at(second));
     }
     let lag = |applied, stored| {
         let mut own = with(applied);
@@ -420,14 +420,10 @@ fn a_tie_breaker_does_not_hand_straight_back_to_the_previous_leader() {
 }
 
 #[test]
-fn a_server_of_an_earlier_release_has_the_default_priority() {
-    for (own, expected) in [(0, Some((2, 0))), (1, None)] {
-        let mut timeline = Timeline::new(&[own, 9, 0]);
-        timeline.reports.vitals.remove(&2);
-        timeline.reports.placements.remove(&2);
-        assert_eq!(timeline.transfer_within(60), expected);
-        assert_eq!(timeline.reports.blamed(), []);
-    }
+fn server_without_a_report_is_not_preferred_as_leader() {
+    let mut timeline = Timeline::new(&[0, 9, 0]);
+    timeline.reports.vitals.remove(&2);
+    assert_eq!(timeline.transfer_within(60), None);
 }
 
 #[test]

@@ -21,7 +21,7 @@ pub(crate) struct Vitals {
     pub(crate) applied: u64,
     /// The index of the last entry in its log.
     pub(crate) stored: u64,
-    /// The bytes that have arrived of an incomplete request with entries. `None` from a release that reports no progress.
+    /// The bytes that have arrived of an incomplete request with entries.
     pub(crate) receiving_bytes: Option<u64>,
     /// Whether entries are waiting for its disk.
     pub(crate) is_storing: bool,
@@ -45,7 +45,6 @@ pub(crate) struct Vitals {
     /// Whether it stays out of elections, as after a hand-over because of a slow disk.
     pub(crate) abstains: bool,
     pub(crate) links: BTreeMap<u64, Link>,
-    /// This field and the following ones are missing from release 0.3.0.
     pub(crate) memory: Option<MemoryReport>,
     /// Its wall clock.
     pub(crate) time_ms: Option<i64>,
@@ -105,7 +104,7 @@ pub(crate) struct MemoryReport {
     /// It is itself close to the point at which it would stop applying.
     pub(crate) is_short: bool,
     pub(crate) has_stopped: bool,
-    /// The size of the data at the time of the measurement. Release 0.4.0 lacks this field and the following ones.
+    /// The size of the data at the time of the measurement.
     pub(crate) data_size: i64,
     /// While it writes a snapshot: the bytes that may still change meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -155,7 +154,7 @@ pub(crate) struct Reports {
     pub(crate) leader: Option<u64>,
     pub(crate) members: BTreeSet<u64>,
     pub(crate) voters: BTreeSet<u64>,
-    /// Recent reports. A server that is unreachable or runs an earlier release has none.
+    /// Recent reports. A server that is unreachable has none.
     pub(crate) vitals: BTreeMap<u64, Vitals>,
     /// The last reported zone and leader priority, also of servers that are down now.
     pub(crate) placements: BTreeMap<u64, Placement>,

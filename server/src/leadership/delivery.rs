@@ -8,7 +8,6 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -196,8 +195,9 @@ impl LeadershipManager {
                 self.health.board.report(server, Instant::now())
             {
                 let most = received.entry(server).or_default();
-                is_delivering |= report.receiving_bytes.is_none_or(|bytes| bytes > *most);
-                *most = report.receiving_bytes.unwrap_or(0).max(*most);
+                let bytes = report.receiving_bytes.unwrap_or(0);
+                is_delivering |= bytes > *most;
+                *most = bytes.max(*most);
             }
         }
         is_delivering
@@ -205,35 +205,20 @@ impl LeadershipManager {
 
     fn lagging_voters(&self) -> BTreeMap<u64, Lagging> {
         let (logs, now) = (self.raft.logs(), Instant::now());
-        let responds = |server| {
-            self.health
-                .round_trips_us()
-                .iter()
-                .any(|(it, _)| *it == server)
-        };
         let lagging = |server: u64| {
             let acknowledged = logs.acknowledged(server);
             let traffic = self.peers.traffic_with(server);
             // A snapshot transfer has its own timeout.
             if acknowledged >= logs.last() || !traffic.snapshot_transfers.is_closed() {
-                traffic.loses_entries.store(false, Relaxed);
                 return None;
             }
-            let report = self.health.board.report(server, now);
-            let (report, reported_at) = match report {
-                Some(Received { vitals, at }) if vitals.receiving_bytes.is_some() => (vitals, at),
-                // An earlier release does not report its progress. A slow link or disk would not break the connection.
-                _ if traffic.loses_entries.load(Relaxed) && responds(server) => {
-                    (report.map(|it| it.vitals).unwrap_or_default(), now)
-                }
-                _ => return None,
-            };
+            let Received { vitals, at } = self.health.board.report(server, now)?;
             Some((
                 server,
                 Lagging {
                     acknowledged,
-                    report,
-                    reported_at,
+                    report: vitals,
+                    reported_at: at,
                 },
             ))
         };

@@ -197,7 +197,7 @@ impl LeadershipManager {
     }
 
     async fn hand_over_to_preferred(&self, to: u64, has_broken_links: bool) {
-        // A drain or a fault of the link may have begun since the last report, and an earlier release sends no reports.
+        // A drain or a fault of the link may have begun since the last report.
         let is_better_linked = async { has_broken_links || test_link(&self.health, to).await };
         let (is_available, is_better_linked) =
             tokio::join!(self.health.is_available(to), is_better_linked);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -90,8 +90,6 @@ pub(crate) struct PeerTraffic {
     pub(crate) sync_us: AtomicU64,
     /// How long the peer took to acknowledge the last entries from this leader.
     pub(crate) append_us: AtomicU64,
-    /// Whether a connection broke with this leader's entries, and none have been acknowledged since.
-    pub(crate) loses_entries: AtomicBool,
     /// Has a receiver while a snapshot is being sent to the peer.
     pub(crate) snapshot_transfers: AssertUnwindSafe<watch::Sender<()>>,
     /// The first and the last of the status requests that the peer has been sending without a gap.

@@ -287,9 +287,6 @@ where
                     return Err(replaced(self.lane.server()));
                 }
                 answered = self.lane.response(Kind::Appended, STORE_TIMEOUT + transfer) => {
-                    if matches!(answered, Err(PeerError::Lost { .. })) && self.unanswered_bytes > 0 {
-                        self.lane.traffic().loses_entries.store(true, Relaxed);
-                    }
                     let (call, appended) = answered?;
                     // Earlier ones were given up when the Raft library asked for something else.
                     if call >= oldest.call && let Some(sent) = self.unanswered.pop_front() {
@@ -297,7 +294,6 @@ where
                         if sent.last != sent.previous {
                             let took_us = u64::try_from(sent.at.elapsed().as_micros());
                             self.lane.traffic().append_us.store(took_us.unwrap_or(u64::MAX), Relaxed);
-                            self.lane.traffic().loses_entries.store(false, Relaxed);
                         }
                         return Ok(Some((sent, appended)));
                     }

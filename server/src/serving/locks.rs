@@ -27,7 +27,7 @@ pub struct LockHistory {
     pub tenures: Vec<Tenure>,
     /// Older tenures may have been left out.
     pub is_truncated: bool,
-    /// Servers that are down or run an earlier release, so that details may be missing.
+    /// Servers that did not respond, so that details may be missing.
     pub missing_servers: Vec<u64>,
 }
 
@@ -60,10 +60,7 @@ impl Node {
         for (server, theirs) in peers {
             has_gaps |= theirs.as_ref().is_some_and(|it| it.is_truncated);
             match theirs {
-                // Release 0.2.0 ignores the time range.
-                Some(theirs) => history
-                    .tenures
-                    .extend(theirs.tenures.into_iter().filter(|it| query.overlaps(it))),
+                Some(theirs) => history.tenures.extend(theirs.tenures),
                 None => history.missing_servers.push(server),
             }
         }

@@ -23,7 +23,7 @@ const COUNTED_AT_ONCE: usize = 1_000;
 pub struct Usage {
     pub clients: Vec<ClientUsage>,
     pub namespaces: Vec<NamespaceUsage>,
-    /// The members that did not report, because they are down or run an earlier release.
+    /// The members that did not report.
     pub missing_servers: Vec<u64>,
 }
 

@@ -78,7 +78,7 @@ impl Features {
     }
 }
 
-/// Merges the status of a member. One of an earlier release has no versions.
+/// Merges the status of a member.
 pub(super) fn on_status(health: &Health, server: u64, status: &Vitals) {
     let Some(versions) = status.versions else {
         return;
@@ -90,24 +90,11 @@ pub(super) fn on_status(health: &Health, server: u64, status: &Vitals) {
     publish(health);
 }
 
-/// Exchanges a status with `server`, and learns its versions whatever its release. Returns false if it is silent.
+/// Exchanges a status with `server`, which reports its versions. Returns false if it is silent.
 pub(super) async fn ask(health: &Health, server: u64, own: &Vitals) -> bool {
     // Read before the request, so that the response cannot come from an earlier process.
     let run = run_of(health, server);
-    let mut has_answered = health.probe(server, own).await;
-    let status = health.board.report(server, tokio::time::Instant::now());
-    if has_answered && status.is_none_or(|it| it.vitals.versions.is_none()) {
-        let versions = legacy::ask(health, server).await;
-        has_answered = versions.is_some();
-        if let Some(versions) = versions {
-            health.features.table.lock().on_answer(
-                server,
-                versions,
-                health.clock.wall_ms().unsigned_abs(),
-            );
-            publish(health);
-        }
-    }
+    let has_answered = health.probe(server, own).await;
     match has_answered {
         true => health
             .features
@@ -211,7 +198,8 @@ pub(super) fn publish(health: &Health) {
         let extended = check(health, version::EXTENDED, Stage::Requested);
         let extensions = health.replica.extensions();
         extensions.set_writes(is_member && extended.is_ok());
-        extensions.set_advances(is_member && check(health, version::ADVANCE, Stage::Requested).is_ok());
+        extensions
+            .set_advances(is_member && check(health, version::ADVANCE, Stage::Requested).is_ok());
         let refusing = match extended {
             Ok(()) => None,
             Err(Unconfirmed::Unsupported(server)) if server != health.server => Some(server),
@@ -221,7 +209,7 @@ pub(super) fn publish(health: &Health) {
             _ if refusing == published.refusing => {}
             Some(server) => tracing::info!(
                 server,
-                "extended writes are disabled: a member runs an earlier release, or has quorate.extendedWrites=false"
+                "extended writes are disabled: a member has quorate.extendedWrites=false"
             ),
             None => tracing::info!("extended writes are enabled: all servers support them"),
         }
@@ -229,8 +217,14 @@ pub(super) fn publish(health: &Health) {
         if health.readiness.is_settled() {
             table.trim(&health.raft.view().others());
         }
-        features.asked_runs.lock().retain(|server, _| health.membership.has(*server));
-        let now = Published { records: table.records.clone(), refusing };
+        features
+            .asked_runs
+            .lock()
+            .retain(|server, _| health.membership.has(*server));
+        let now = Published {
+            records: table.records.clone(),
+            refusing,
+        };
         std::mem::replace(published, now) != *published
     });
 }
@@ -239,7 +233,7 @@ impl VersionGate for Health {
     fn is_in_doubt(&self, command: &[u8]) -> bool {
         match Command::version_of(command) {
             version::BASE => false,
-            // Once the store exists, the handshake keeps out every server that could not load it.
+            // Every release that passes the handshake can load the store.
             version::KV => !self.replica.handshake_facts().has_kv(),
             _ => true,
         }
