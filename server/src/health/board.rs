@@ -29,7 +29,7 @@ pub(crate) struct Board {
 #[derive(Debug, Default)]
 struct Inner {
     reports: BTreeMap<u64, Received>,
-    probes: BTreeMap<u64, Probe>,
+    probes: BTreeMap<u64, MeasuredLink>,
     /// The term of each peer's last stream of writes to this server.
     streams: BTreeMap<u64, u64>,
     /// The indexes strictly increase.
@@ -69,7 +69,7 @@ struct Target {
 
 /// What this server has measured of its link to a peer.
 #[derive(Debug)]
-struct Probe {
+struct MeasuredLink {
     /// The last two round trips, of which the shorter counts: the other may include a stall or a handshake.
     round_trips: Option<[Duration; 2]>,
     since: Instant,
@@ -114,7 +114,7 @@ impl Board {
         // A peer that was down has also failed the tests, which says nothing about the link once it is back.
         let last = last.filter(|last| last.round_trips.is_some() == took.is_some());
         let previous = last.as_ref().and_then(|last| Some(last.round_trips?[1]));
-        let probe = Probe {
+        let probe = MeasuredLink {
             round_trips: took.map(|took| [previous.unwrap_or(took), took]),
             tested_at: last.as_ref().and_then(|last| last.tested_at),
             failed_tests: last.as_ref().map_or(0, |last| last.failed_tests),
@@ -164,7 +164,7 @@ impl Board {
     /// Returns the voters whose links are due for a test with large packets. A test covers both directions, so the end with
     /// the lower ID runs it. An end that has seen a failure repeats the test until it passes.
     pub(super) fn links_to_test(&self, own: u64, now: Instant) -> Vec<u64> {
-        let is_due = |server: u64, probe: &Probe| {
+        let is_due = |server: u64, probe: &MeasuredLink| {
             let is_stale = probe.tested_at.is_none_or(|at| now >= at + RETEST_AFTER);
             probe.round_trips.is_some() && (probe.failed_tests > 0 || own < server && is_stale)
         };

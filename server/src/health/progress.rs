@@ -44,7 +44,7 @@ pub(crate) struct Progress {
 
 #[derive(Debug, Default)]
 struct Probes {
-    unfinished: Option<Probe>,
+    unfinished: Option<UnfinishedProbe>,
     /// The term of the unfinished probe's latest request.
     term: Option<Term>,
     /// The term of the last probe that finished, and how long it took.
@@ -70,7 +70,7 @@ pub(crate) struct ServingPeer {
 
 /// A probe that has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Probe {
+pub(crate) struct UnfinishedProbe {
     begun: Instant,
 }
 
@@ -98,7 +98,7 @@ impl Progress {
     pub(super) fn on_request(&self) {
         let term = self.known_term();
         let mut probes = self.probes.lock();
-        probes.unfinished.get_or_insert_with(|| Probe {
+        probes.unfinished.get_or_insert_with(|| UnfinishedProbe {
             begun: Instant::now(),
         });
         probes.term = term;
@@ -129,8 +129,10 @@ impl Progress {
     }
 
     /// Returns the oldest one, so that a second symptom of a stall does not restart its detection.
-    pub(crate) fn unfinished_probe(&self) -> Option<Probe> {
-        let undelivered = self.undelivered_since().map(|begun| Probe { begun });
+    pub(crate) fn unfinished_probe(&self) -> Option<UnfinishedProbe> {
+        let undelivered = self
+            .undelivered_since()
+            .map(|begun| UnfinishedProbe { begun });
         let probes = [undelivered, self.probes.lock().unfinished];
         probes.into_iter().flatten().min_by_key(|it| it.begun)
     }

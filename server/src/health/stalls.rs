@@ -22,7 +22,7 @@ use quorate_protocol::Zxid;
 use tokio::time::{Instant, sleep};
 
 use super::Health;
-use super::progress::{Probe, Progress, ServingPeer};
+use super::progress::{Progress, ServingPeer, UnfinishedProbe};
 use super::readiness::Lag;
 use crate::replica::outbox::Disconnect;
 use crate::system::ticks::{next_tick, tick};
@@ -202,7 +202,7 @@ impl Watcher<'_> {
     /// Resolves when a later probe has finished promptly and the disk responds. Clients that returned sooner would be sent
     /// away again. If no peer does better, a probe of any duration suffices. It still has to finish: that its peers fail too
     /// does not show that this server has recovered.
-    async fn stall_ends(&self, stalled: Probe) {
+    async fn stall_ends(&self, stalled: UnfinishedProbe) {
         let progress = self.progress;
         loop {
             let (awaited, finished) = (progress.unfinished_probe(), progress.finished_probes());
