@@ -84,38 +84,6 @@ pub(crate) struct Style {
     pub(crate) to_stderr: bool,
 }
 
-/// Modules of the server that earlier releases logged from, each with a module that has taken over some of its lines.
-const SUCCESSORS: [(&str, &str); 14] = [
-    ("cluster", "membership"),
-    ("consensus", "raft"),
-    ("consensus_layer", "raft"),
-    ("ensemble", "consensus"),
-    ("ensemble", "health"),
-    ("ensemble", "leadership"),
-    ("ensemble", "serving::expiry"),
-    ("ensemble", "serving::isolation"),
-    ("repair", "archive"),
-    ("repair", "backup"),
-    ("repair::backup", "backup"),
-    ("repair::history", "archive"),
-    ("serving", "health::stalls"),
-    ("serving::stalls", "health::stalls"),
-];
-
-/// Repeats each directive for the successors of its module. The original directives come last, so they take precedence.
-fn with_successors(filter: &str) -> String {
-    let repeated = filter.split(',').flat_map(|directive| {
-        SUCCESSORS.iter().filter_map(move |(old, new)| {
-            let rest = directive
-                .strip_prefix("quorate_server::")?
-                .strip_prefix(old)?;
-            (rest.is_empty() || rest.starts_with([':', '=']))
-                .then(|| format!("quorate_server::{new}{rest},"))
-        })
-    });
-    repeated.chain([filter.to_owned()]).collect()
-}
-
 /// Parses the log level.
 pub(crate) fn filter(options: &Options) -> Result<EnvFilter, Failure> {
     let level = options.log_level.clone();
@@ -133,7 +101,7 @@ pub(crate) fn filter(options: &Options) -> Result<EnvFilter, Failure> {
     if is_word && filter.parse::<LevelFilter>().is_err() && filter != "quorate" {
         say!(err: "warning: \"{filter}\" is not a log level, so only a module of that name will log: use error, warn, info, debug or trace");
     }
-    EnvFilter::try_new(with_successors(filter)).map_err(|error| {
+    EnvFilter::try_new(filter).map_err(|error| {
         let filter = filter.escape_debug();
         failure!(Usage: "log level \"{filter}\": {error}: use error, warn, info, debug or trace")
     })
@@ -361,17 +329,6 @@ mod tests {
     use std::sync::mpsc::TrySendError;
 
     use super::*;
-
-    #[test]
-    fn a_filter_for_a_renamed_module_applies_to_its_successor() {
-        let old = "warn,quorate_server::consensus_layer::network=debug,quorate_server::cluster";
-        let added = "quorate_server::raft::network=debug,quorate_server::membership,";
-        assert_eq!(with_successors(old), format!("{added}{old}"));
-        assert_eq!(
-            with_successors("info,openraft=error"),
-            "info,openraft=error"
-        );
-    }
 
     #[test]
     fn a_client_cannot_put_control_characters_into_a_line() {

@@ -23,9 +23,14 @@ pub(super) struct Ensemble {
 }
 
 impl Ensemble {
-    /// Returns `None` for ZooKeeper and for releases up to 0.2.0, and if a real znode [hides](Self::is_hidden) the virtual one.
+    /// Returns `None` for ZooKeeper, and if a real znode [hides](Self::is_hidden) the virtual one.
     pub(super) async fn read(client: &Client) -> Result<Option<Self>, Error> {
-        read_virtual(client, PATH).await
+        let root = client.at_root();
+        match unthrottled(|| root.get(PATH)).await {
+            Ok((data, stat)) if stat.czxid.0 == 0 => Ok(serde_json::from_slice(&data).ok()),
+            Err(error) if error.reason().is_none() => Err(error),
+            _ => Ok(None),
+        }
     }
 
     /// Returns true if a real znode has the path. Earlier releases let any client create one.
@@ -35,18 +40,5 @@ impl Ensemble {
             Err(error) if error.is(Reason::NoAuth) => Ok(true),
             stat => Ok(stat?.is_some()),
         }
-    }
-}
-
-/// Reads the JSON of a virtual znode. A real znode of that name, which any client could have created, does not count.
-pub(super) async fn read_virtual<T: serde::de::DeserializeOwned>(
-    client: &Client,
-    path: &str,
-) -> Result<Option<T>, Error> {
-    let root = client.at_root();
-    match unthrottled(|| root.get(path)).await {
-        Ok((data, stat)) if stat.czxid.0 == 0 => Ok(serde_json::from_slice(&data).ok()),
-        Err(error) if error.reason().is_none() => Err(error),
-        _ => Ok(None),
     }
 }

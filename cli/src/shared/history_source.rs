@@ -50,14 +50,8 @@ impl HistorySource {
             let excerpt = self.open()?.excerpt_with_digests(moment, top);
             return excerpt.map_err(past::failure);
         }
-        let response = match self.request(top, Some(moment), Some("digests"), auth) {
-            // Earlier releases reject the parameter.
-            Err(failure) if failure.exit == Exit::Usage => {
-                self.request(top, Some(moment), None, auth)
-            }
-            response => response,
-        };
-        Excerpt::receive(response?).map_err(past::failure)
+        let response = self.request(top, Some(moment), Some("digests"), auth)?;
+        Excerpt::receive(response).map_err(past::failure)
     }
 
     /// Visits the values that the stubs of an excerpt stand for, and earlier ones.

@@ -22,8 +22,6 @@ const CATCH_UP_ROUNDS: u32 = 8;
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
 const NOBODY_SERVES: &str = "no server is serving clients";
 const ONLY_DRAINED: &str = "every server that responded is drained: add the other servers to --server, or run `quorate undrain`";
-const CERTIFICATE_DAYS_MIN: i64 = 14;
-const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// The fraction of a server's file descriptor limit above which a note is reported.
 const DESCRIPTORS_SHARE_MAX: f64 = 0.9;
 
@@ -494,12 +492,6 @@ fn count_answers(
     }
 }
 
-/// Returns when a certificate is due for renewal. Servers older than 0.2 do not report this.
-fn renewal_due_at(said: &Said, expires_at: i64) -> i64 {
-    let due_at = said.figure("quorate_certificate_renewal_due_seconds");
-    due_at.unwrap_or(expires_at - CERTIFICATE_DAYS_MIN * DAY_SECONDS)
-}
-
 /// Reports a server's warnings, certificate expiry and file descriptor usage.
 fn look_closer(server: &Server, health: &mut Verdict) {
     let Ok(said) = &server.said else {
@@ -513,12 +505,13 @@ fn look_closer(server: &Server, health: &mut Verdict) {
     if let Some(expires_at) = said.figure::<i64>("quorate_certificate_expires_seconds") {
         let now = SystemClock::new().wall_ms() / 1000;
         let left = expires_at - now;
+        let due_at = said.figure::<i64>("quorate_certificate_renewal_due_seconds");
         let name = name(server);
         if left <= 0 {
             health
                 .problems
                 .push(format!("a certificate of {name} has expired"));
-        } else if renewal_due_at(said, expires_at) < now {
+        } else if due_at.is_some_and(|at| at < now) {
             let left = Duration::from_secs(left.unsigned_abs() / 60 * 60);
             let left = humantime::format_duration(left);
             health.notes.push(format!(

@@ -16,7 +16,7 @@ enum Cause {
         sync_us: u64,
     },
     Link,
-    /// The server sends no reports: it is ZooKeeper, or an earlier release.
+    /// The server sends no reports: it is ZooKeeper, or unreachable.
     Unknown,
 }
 

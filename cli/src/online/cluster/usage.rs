@@ -33,7 +33,7 @@ pub(super) fn tables(mut usage: Usage, lines: usize, output: &Output) -> Vec<Str
     if !usage.missing_servers.is_empty() {
         let ids: Vec<String> = usage.missing_servers.iter().map(u64::to_string).collect();
         parts.push(format!(
-            "the clients of these servers are missing, because they are down or run an earlier release: {}\n",
+            "the clients of these servers are missing, because they are not responding: {}\n",
             ids.join(", ")
         ));
     }

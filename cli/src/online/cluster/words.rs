@@ -177,7 +177,7 @@ impl Said {
         Some((seconds.parse().ok()?, reason.to_owned()))
     }
 
-    /// Returns the traffic of the etcd port, from `peer`. ZooKeeper, earlier releases and servers
+    /// Returns the traffic of the etcd port, from `peer`. ZooKeeper and servers
     /// without that port report none.
     pub(super) fn etcd_traffic(&self) -> EtcdTraffic {
         let mut lines = self.text("peer").unwrap_or_default().lines();
@@ -191,7 +191,7 @@ impl Said {
         }
     }
 
-    /// The diagnosis in the response to `peer`. Earlier releases have none.
+    /// The diagnosis in the response to `peer`. ZooKeeper has none.
     pub(super) fn diagnosis(&self) -> Option<Diagnosis> {
         let mut lines = self.text("peer")?.lines();
         serde_json::from_str(lines.find_map(|line| line.strip_prefix("diagnosis\t"))?).ok()
@@ -226,7 +226,7 @@ impl Said {
         self.conditions().iter().any(Condition::is_drain)
     }
 
-    /// Returns true if `peer` reports `enforceQuota=false`. ZooKeeper and earlier releases do not report it.
+    /// Returns true if `peer` reports `enforceQuota=false`. ZooKeeper does not report it.
     pub(super) fn ignores_hard_quotas(&self) -> bool {
         let mut lines = self.text("peer").unwrap_or_default().lines();
         lines.any(|line| line == "setting\tenforceQuota\tfalse")
@@ -269,8 +269,7 @@ impl Said {
         Some(format!("zookeeper {number}"))
     }
 
-    /// Returns the commit that the server was built from. Quorate 0.2.0 and later report it if it
-    /// was known at build time.
+    /// Returns the commit that the server was built from, if it was known at build time.
     pub(super) fn commit(&self) -> Option<&str> {
         self.build()?.1
     }

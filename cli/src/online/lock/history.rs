@@ -146,11 +146,9 @@ pub(super) async fn run(
         let election = HistoryQuery::new(&path, query.since_ms, query.until_ms);
         history = of_admin_port(cli, place, &election).await?;
     }
-    // Release 0.2.0 ignores the time range.
-    history.tenures.retain(|tenure| query.overlaps(tenure));
     for server in &history.missing_servers {
         say(&format!(
-            "server {server} is down or runs an earlier release: details that only it has seen are missing"
+            "server {server} is not responding: details that only it has seen are missing"
         ));
     }
     if history.is_truncated {

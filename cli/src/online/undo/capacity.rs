@@ -101,7 +101,7 @@ pub(super) async fn of_tree(client: &Client, plan: &Plan) -> Result<Option<Strin
 /// What the key-value store can still take.
 pub(super) struct Store {
     status: StatusResponse,
-    /// `None` for earlier releases.
+    /// `None` for etcd.
     capacity: Option<CapacityResponse>,
 }
 

@@ -17,7 +17,7 @@ use super::values::{Loader, Value};
 use super::{capacity, tree_writes, unseen};
 use crate::online::browse::{Contents, Walk, below, is_system, relative};
 use crate::online::counters::{is_numbered, parent_of};
-use crate::online::ensemble::{self, Ensemble, read_virtual};
+use crate::online::ensemble::{self, Ensemble};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
@@ -58,15 +58,9 @@ impl Tree {
             bail!(Usage: "cannot check that the history is this ensemble's, because a client has created the reserved znode \
                 {0}: remove it with 'quorate rm --recursive {0}', or pass --other-ensemble", ensemble::PATH);
         }
-        let bytes_max = match &ensemble {
-            Some(ensemble) => ensemble.request_bytes_max,
-            // Earlier releases report it with the four bytes of a frame's length.
-            None => read_virtual(client, "/keeper/max_request_size")
-                .await?
-                .map_or(MAX_FRAME_BYTES_DEFAULT, |bytes: usize| {
-                    bytes.saturating_sub(4)
-                }),
-        };
+        let bytes_max = ensemble
+            .as_ref()
+            .map_or(MAX_FRAME_BYTES_DEFAULT, |it| it.request_bytes_max);
         let rights = match ensemble.as_ref().is_some_and(|it| !it.skips_acls) {
             true => Rights::read(cli, client).await?,
             false => Rights::default(),
