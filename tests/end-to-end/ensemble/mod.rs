@@ -19,6 +19,7 @@ mod latent;
 pub(crate) mod load;
 mod locks;
 pub(crate) mod members;
+mod old_peers;
 pub(crate) mod operators;
 mod partitions;
 mod pauses;
