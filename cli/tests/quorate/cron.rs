@@ -4,7 +4,8 @@ use std::borrow::BorrowMut;
 use std::process::{Child, Command};
 use std::time::{Duration, SystemTime};
 
-use chrono::{DateTime, Datelike as _, Utc};
+use jiff::Timestamp;
+use jiff::tz::Offset;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -65,9 +66,10 @@ fn a_run_that_is_skipped_because_summer_time_has_started_warns() {
     const HOUR: Duration = Duration::from_secs(3600);
     let (host, now) = (Host::start(), SystemTime::now());
     // The period ends in half an hour, and summer time started two hours ago.
-    let offset = DateTime::<Utc>::from(now + HOUR / 2).timestamp() % 86_400;
-    let change = DateTime::<Utc>::from(now - 2 * HOUR);
-    let (day, time) = (change.ordinal0(), change.format("%T"));
+    let timestamp = |time: SystemTime| Timestamp::try_from(time).expect("a valid time");
+    let offset = timestamp(now + HOUR / 2).as_second() % 86_400;
+    let change = Offset::UTC.to_datetime(timestamp(now - 2 * HOUR));
+    let (day, time) = (change.day_of_year() - 1, change.strftime("%T"));
     let summer = format!("AAA0BBB,{day}/{time},{}", (day + 100) % 365);
     let job = format!("lock /job --every 1d --offset {offset}s -- echo executed");
     let run_in = |zone: &str| run(host.command(&job).env("TZ", zone), 0);

@@ -1,9 +1,8 @@
 //! The periods of `quorate lock --every`: their time zone, and how long an invocation waits.
 
 use std::process::Stdio;
-use std::time::SystemTime;
 
-use chrono::{DateTime, TimeDelta, Timelike as _, Utc};
+use jiff::{SignedDuration, Timestamp};
 
 use crate::cron::{Host, exit_code, run};
 use crate::run::{assert_names, said, until};
@@ -12,10 +11,10 @@ const PRINT_PERIOD: &str = "-- printenv QUORATE_PERIOD";
 
 /// Returns a zone in which it is about noon of another day than in UTC, and that day.
 fn distant_zone() -> (String, String) {
-    let now = DateTime::<Utc>::from(SystemTime::now());
-    let hour = i64::from(now.hour());
+    let now = Timestamp::now();
+    let hour = now.as_second() / 3600 % 24;
     let east = if hour > 12 { 36 - hour } else { -11 - hour };
-    let day = (now + TimeDelta::hours(east)).format("%F");
+    let day = (now + SignedDuration::from_hours(east)).strftime("%F");
     (format!("AAA{}", -east), day.to_string())
 }
 
@@ -81,7 +80,7 @@ fn a_waiter_ends_with_its_period_and_names_it() {
             waiter.try_wait().is_ok_and(|it| it.is_some())
         });
         let output = said(&waiter.wait_with_output().expect("it has exited"), 124);
-        let century = DateTime::<Utc>::from(SystemTime::now()).format("period %C");
+        let century = Timestamp::now().strftime("period %C");
         assert_names(&output, &["/job", &century.to_string()]);
         assert!(!output.contains("executed"), "{output}");
     }

@@ -35,9 +35,8 @@ pub(super) fn utc_offset(time: i64) -> Option<i64> {
         .iter()
         .find_map(|at| {
             let output = Command::new("date").arg(at).arg("+%z").output().ok()?;
-            let offset: chrono::FixedOffset =
-                str::from_utf8(&output.stdout).ok()?.trim().parse().ok()?;
-            Some(offset.local_minus_utc().into())
+            let parsed = jiff::fmt::strtime::parse("%z", output.stdout.trim_ascii()).ok()?;
+            Some(parsed.offset()?.seconds().into())
         })
 }
 
