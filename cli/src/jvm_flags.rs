@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{env, fs};
 
-use quorate_server::config::Override;
+use quorate_server::config::{Override, encoding};
 
 /// Has `zkServer.sh` set a property, whatever it holds.
 pub(crate) const NO_NEW_FOLDERS: &str = "ZOO_DATADIR_AUTOCREATE_DISABLE";
@@ -79,7 +79,7 @@ pub(crate) fn unread(zoo_cfg: &Path, overrides: &[Override]) -> Vec<String> {
         key.strip_prefix("zookeeper.").unwrap_or(key)
     }
     let text_of =
-        |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+        |path: &Path| encoding::decode(&fs::read(path).unwrap_or_default()).unwrap_or_default();
     let configured = text_of(zoo_cfg);
     let configured = configured
         .lines()

@@ -12,7 +12,7 @@ use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_server::config::{Config, ConfigError, ConfigWarning, FullConfig, Override};
+use quorate_server::config::{Config, ConfigError, ConfigWarning, FullConfig, Override, encoding};
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::replace;
 use quorate_zookeeper_files::{Folders, log_is_elsewhere, subfolder};
@@ -362,7 +362,7 @@ fn own_id() -> Result<Option<u8>, Failure> {
 /// configuration reports an unreadable file.
 fn listed(servers: String) -> String {
     match servers.strip_prefix('@') {
-        Some(file) => fs::read_to_string(file).unwrap_or_default(),
+        Some(file) => encoding::decode(&fs::read(file).unwrap_or_default()).unwrap_or_default(),
         None => servers,
     }
 }

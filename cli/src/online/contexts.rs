@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::{OsStr, Resettable};
-use quorate_server::config;
+use quorate_server::config::encoding;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -159,6 +159,9 @@ pub(super) fn read() -> Result<(PathBuf, File), Failure> {
     let text = text_of(&path)?;
     let mut file: File =
         toml::from_str(&text).map_err(|error| unusable(&path, &fault(&text, &error)))?;
+    let table = text.parse::<toml::Table>();
+    encoding::check_parsed(&format!("{table:?}"), &text)
+        .map_err(|error| unusable(&path, &error))?;
     file.current = file.current.filter(|name| !name.is_empty());
     Ok((path, file))
 }
@@ -170,19 +173,22 @@ fn fault(text: &str, error: &toml::de::Error) -> String {
     match before {
         Some(before) => {
             let line = before.matches('\n').count() + 1;
-            format!("line {line}: {}", error.message())
+            match encoding::check(text.lines().nth(line - 1).unwrap_or_default(), line) {
+                Ok(()) => format!("line {line}: {}", error.message()),
+                Err(error) => error.to_string(),
+            }
         }
         None => error.message().to_owned(),
     }
 }
 
-/// Reads a small text file, in whichever encoding an editor saved it.
+/// Reads a small text file. The caller must pass what it uses to [`encoding::check`].
 pub(super) fn text_of(path: &Path) -> Result<String, Failure> {
     let bytes = fs::read(path).map_err(|error| unusable(path, &error))?;
-    config::text(&bytes).map_err(|error| unusable(path, &error))
+    encoding::decode(&bytes).map_err(|error| unusable(path, &error))
 }
 
-fn unusable(path: &Path, why: &dyn fmt::Display) -> Failure {
+pub(super) fn unusable(path: &Path, why: &dyn fmt::Display) -> Failure {
     let why = why.to_string();
     let why = why.split_whitespace().collect::<Vec<_>>().join(" ");
     failure!(Usage: "{}: {why}", path.display())

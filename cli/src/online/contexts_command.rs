@@ -1,5 +1,6 @@
 //! `quorate contexts`: which ones there are, and which one counts.
 
+use quorate_server::config::encoding;
 use quorate_server::storage::file::replace;
 use serde::Serialize;
 
@@ -70,6 +71,8 @@ fn choose(name: &str) -> Result<(), Failure> {
     let (path, _) = contexts::read()?;
     let failed = |error: std::io::Error| failure!(Other: "{}: {error}", path.display());
     let text = contexts::text_of(&path)?;
+    // Writing the file back would destroy invalid UTF-8 in its comments.
+    encoding::check_parsed(&text, &text).map_err(|error| contexts::unusable(&path, &error))?;
     let line = format!("current = {}", serde_json::Value::from(name));
     let is_current = |line: &str| {
         let key = line.trim_start().strip_prefix("current");

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_client::{ConnectError, SessionId, SessionTicket, TicketFile, TicketFileError};
+use quorate_server::config::encoding;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::Options;
@@ -128,8 +129,8 @@ pub(super) async fn close_by_file(cli: &Cli, path: &Path) -> Result<(), Failure>
         }
         read => read.map_err(|error| failure!(Usage: "cannot read {}: {error}", path.display()))?,
     };
-    let text = String::from_utf8_lossy(&bytes);
-    let ticket: SessionTicket = text.trim_start_matches('\u{feff}').parse().map_err(|_| {
+    let text = encoding::decode(&bytes).unwrap_or_default();
+    let ticket: SessionTicket = text.parse().map_err(|_| {
         failure!(Usage: "{} is not a valid ticket: expected one line of UTF-8 with SESSION-ZXID-PASSWORD in hexadecimal, \
             without 0x, and with 32 digits of password", path.display())
     })?;

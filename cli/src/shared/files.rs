@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
 use quorate_protocol::internal::shell_word;
-use quorate_server::bootstrap::files::zookeeper::TakeoverError;
-use quorate_server::bootstrap::files::{Terms, zookeeper as takeover};
-use quorate_server::config::{Config, FullConfig};
+use quorate_server::bootstrap::files::Terms;
+use quorate_server::bootstrap::files::zookeeper::{self, TakeoverError};
+use quorate_server::config::{Config, FullConfig, encoding};
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::log::LogOptions;
 use quorate_server::storage::{DataDir, StorageError};
@@ -91,7 +91,7 @@ impl Places {
         match &self.config {
             Some(config) => Some(config.server_id),
             None => {
-                let my_id = fs::read_to_string(self.data.join("myid")).ok()?;
+                let my_id = encoding::decode(&fs::read(self.data.join("myid")).ok()?).ok()?;
                 my_id.lines().next()?.trim().parse().ok()
             }
         }
@@ -315,7 +315,7 @@ pub(crate) fn refuse_old_unless(
     if config.is_some_and(|config| config.ignore_zookeeper_data) {
         return Ok(());
     }
-    match takeover::gone_on(&places.data, &places.log, last.unwrap_or(Zxid(i64::MAX))) {
+    match zookeeper::gone_on(&places.data, &places.log, last.unwrap_or(Zxid(i64::MAX))) {
         Ok(None) => Ok(()),
         // Reading or saving this server's side loses nothing.
         Err(TakeoverError::BothWentOn { .. } | TakeoverError::Load(_)) if last.is_none() => Ok(()),
@@ -330,7 +330,7 @@ pub(crate) fn refuse_old_unless(
 /// Records that an operator chose the data in these directories, so that files left by ZooKeeper
 /// are ignored.
 pub(crate) fn ignore_zookeeper(places: &Places) -> Result<(), Failure> {
-    let ignored = takeover::ignore(&places.data, &places.log);
+    let ignored = zookeeper::ignore(&places.data, &places.log);
     ignored.or_fail(Exit::DataDirectory)
 }
 

@@ -7,6 +7,7 @@ mod configuration;
 mod container;
 mod cron;
 mod dev;
+mod encoding;
 mod ending;
 mod ensemble_of_one_machine;
 #[expect(unreachable_pub, reason = "the harness exports these functions")]

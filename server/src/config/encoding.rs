@@ -1,70 +1,69 @@
-//! Decodes the text of a small file, whatever program has saved it.
+//! Decodes the text files that operators write: as a byte order mark says, and otherwise as UTF-8.
 //!
-//! It can be UTF-8 or ASCII, with or without a byte order mark; UTF-16, which Notepad calls Unicode
-//! and PowerShell's `>` writes; or else Latin-1, as Java reads these files. Text has no zero bytes
-//! in any of them. If one is left, the file is no text or mixes two encodings, and is refused with
-//! the line.
+//! Invalid UTF-8 is harmless in a comment, so [`decode`] turns it into U+FFFD. Only a file's parser
+//! knows what is a comment, and it must [`check`] every key and value before using it.
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+use std::char::REPLACEMENT_CHARACTER;
 
-/// Why the bytes cannot be decoded.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct EncodingError {
-    /// The line, counted from 1.
-    pub(super) line: usize,
-    pub(super) reason: &'static str,
+use encoding_rs::UTF_8;
+
+const NOT_UTF_8: &str = "not valid UTF-8: convert the file, for example from Latin-1 with \
+    'iconv -f ISO-8859-1 -t UTF-8 FILE > NEW_FILE'";
+const NOT_UTF_16: &str =
+    "the file starts as UTF-16 but is not valid UTF-16 throughout: save it as UTF-8";
+const HAS_NUL: &str = "the file contains a NUL byte, from a crash or from UTF-16 without a byte order mark: rewrite \
+    it as UTF-8, for example with 'iconv -f UTF-16LE -t UTF-8 FILE > NEW_FILE'";
+
+/// A line that cannot be decoded. The error omits its text, which may be a password.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {reason}")]
+pub struct EncodingError {
+    /// Counted from 1.
+    pub line: usize,
+    pub reason: &'static str,
 }
 
-/// The text without the byte order mark.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
-    // Without a mark, the first letter tells: UTF-16 has a zero byte before or after it.
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes)?,
-        [1..=u8::MAX, 0, ..] => utf_16(bytes, u16::from_le_bytes)?,
-        [0, 1..=u8::MAX, ..] => utf_16(bytes, u16::from_be_bytes)?,
-        _ => utf_8_or_latin_1(bytes),
+/// Returns the text without its byte order mark, and with U+FFFD in place of invalid UTF-8.
+///
+/// # Errors
+///
+/// The file has a NUL or invalid UTF-16. Even in a comment, these show that lines may be lost.
+pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
+    let (text, encoding, is_lossy) = UTF_8.decode(bytes);
+    let (fault, reason) = match is_lossy && encoding != UTF_8 {
+        true => (REPLACEMENT_CHARACTER, NOT_UTF_16),
+        false => ('\0', HAS_NUL),
     };
-    match text.find('\0') {
-        None => Ok(text),
-        Some(at) => Err(EncodingError {
-            line: line_of(&text[..at]),
-            reason: "the file contains a NUL byte (PowerShell's >> appends UTF-16, and a crash can leave zeros): \
-                 rewrite the file as UTF-8",
-        }),
+    match (1..).zip(text.lines()).find(|(_, it)| it.contains(fault)) {
+        Some((line, _)) => Err(EncodingError { line, reason }),
+        None => Ok(text.into_owned()),
     }
 }
 
-fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
-    let (pairs, rest) = bytes.as_chunks();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let mut text = String::with_capacity(pairs.len());
-    for letter in char::decode_utf16(units) {
-        text.push(letter.map_err(|_| broken_utf_16(&text))?);
-    }
-    if rest.is_empty() {
-        Ok(text)
-    } else {
-        Err(broken_utf_16(&text))
-    }
-}
-
-fn broken_utf_16(before: &str) -> EncodingError {
-    EncodingError {
-        line: line_of(before),
-        reason: "the file starts as UTF-16 but is not valid UTF-16 throughout: save it as UTF-8",
+/// Checks a key or value that was read from `line`.
+///
+/// # Errors
+///
+/// `part` contains U+FFFD.
+pub fn check(part: &str, line: usize) -> Result<(), EncodingError> {
+    let reason = NOT_UTF_8;
+    match part.contains(REPLACEMENT_CHARACTER) {
+        true => Err(EncodingError { line, reason }),
+        false => Ok(()),
     }
 }
 
-/// Reading a path as Latin-1, as Java does, would change it if it is in UTF-8.
-fn utf_8_or_latin_1(bytes: &[u8]) -> String {
-    let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
-    match std::str::from_utf8(bytes) {
-        Ok(text) => text.to_owned(),
-        Err(_) => bytes.iter().copied().map(char::from).collect(),
-    }
-}
-
-fn line_of(before: &str) -> usize {
-    before.matches('\n').count() + 1
+/// Checks all that a TOML or YAML parser has read from `text`, which no longer has line numbers.
+///
+/// # Errors
+///
+/// `parsed` contains U+FFFD. Of the lines that have one, the error prefers those without a `#` before it.
+pub fn check_parsed(parsed: &str, text: &str) -> Result<(), EncodingError> {
+    let faults = (1..).zip(text.lines()).filter_map(|(number, line)| {
+        let before = line.split_once(REPLACEMENT_CHARACTER)?.0.trim_start();
+        Some((before.starts_with('#'), before.contains('#'), number))
+    });
+    faults
+        .min()
+        .map_or(Ok(()), |(.., line)| check(parsed, line))
 }

@@ -13,6 +13,8 @@
 
 use std::str::Chars;
 
+use super::encoding;
+
 /// One login module of a section, with its options in file order.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Module {
@@ -140,6 +142,9 @@ impl Reader<'_> {
                 Token::Word(self.rest[..end].to_owned())
             }
         };
+        if let Token::Word(word) = &token {
+            encoding::check(word, self.line).map_err(|error| self.error(error.reason))?;
+        }
         self.rest = chars.as_str();
         Ok(self.next.replace(token))
     }
@@ -312,6 +317,11 @@ mod tests {
                 format!("{begin} user_a=\"${{secret}}\";}};"),
                 3,
                 "not expanded",
+            ),
+            (
+                format!("{begin} // \u{fffd}\n user_a=\"secret\u{fffd}\";}};"),
+                4,
+                "iconv",
             ),
             (format!("{begin} user_a=\"secret\";\n"), 4, "a } is missing"),
             (

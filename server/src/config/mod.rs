@@ -13,7 +13,7 @@ mod admin;
 mod admission;
 mod authentication;
 mod check;
-mod encoding;
+pub mod encoding;
 mod error;
 mod etcd;
 mod exposure;
@@ -76,15 +76,6 @@ pub const DEFAULT_CLIENT_PORT: u16 = 2181;
 
 /// ZooKeeper's `jute.maxbuffer`, 0xfffff.
 pub const DEFAULT_FRAME_BYTES_MAX: u32 = 1_048_575;
-
-/// Decodes a small file in any encoding that the configuration may have.
-///
-/// # Errors
-///
-/// Why it cannot be decoded, and what to do.
-pub fn text(bytes: &[u8]) -> Result<String, &'static str> {
-    encoding::decode(bytes).map_err(|garbled| garbled.reason)
-}
 
 /// A setting from a flag or an environment variable.
 pub struct Override {

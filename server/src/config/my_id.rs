@@ -1,6 +1,6 @@
 //! The file `myid` in the data directory, which has this server's id.
 //!
-//! It contains one number, in any encoding. ZooKeeper reads the first line; here blank lines before
+//! It contains one number. ZooKeeper reads the first line; here blank lines before
 //! it are skipped. A number with other text beside it is refused, as it is ambiguous.
 
 use std::fs::File;

@@ -15,8 +15,6 @@ use super::java_format::{self, BadEscape};
 /// Far more than any `zoo.cfg`: a hundred server lines take some 10 KiB.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
-const BYTE_ORDER_MARK: char = '\u{feff}';
-
 /// One `key=value`, without outer blanks.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
@@ -26,6 +24,18 @@ pub(super) struct Entry {
     pub(super) value: String,
     /// There was a backslash before a letter, as in `C:\data`. It is an escape, and gone.
     pub(super) lost_backslash: bool,
+}
+
+impl Entry {
+    /// Refuses invalid UTF-8 in a file's key or value. Call it once any trailing comment is removed.
+    pub(super) fn check_encoding(&self) -> Result<(), ConfigError> {
+        if !matches!(self.place, Place::Line { .. }) {
+            return Ok(());
+        }
+        encoding::check(&self.key, self.line)
+            .and_then(|()| encoding::check(&self.value, self.line))
+            .map_err(|error| self.invalid(error.reason))
+    }
 }
 
 /// All entries in order, including duplicates.
@@ -100,5 +110,5 @@ fn with_txt(path: &Path, error: io::Error) -> io::Error {
 /// Removes outer blanks, and byte order marks, which joined files and text from web pages have in
 /// the middle.
 fn trim(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, BYTE_ORDER_MARK | '\u{200b}'))
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'))
 }

@@ -247,7 +247,9 @@ impl RawSettings {
             self.unknown.push((entry.place.clone(), key.to_owned()));
         }
         let Some(row) = keys::find(key) else {
-            return self.refuse_or_warn(&entry.bare(), key);
+            let entry = entry.bare();
+            entry.check_encoding()?;
+            return self.refuse_or_warn(&entry, key);
         };
         let has_more = matches!(entry.place, Place::Line { .. })
             && bare(&entry.value) != entry.value.trim_end_matches([',', ' ']);
@@ -265,6 +267,7 @@ impl RawSettings {
             true => entry.clone(),
             false => entry.bare(),
         };
+        entry.check_encoding()?;
         let (value, note) = row.check(&entry)?;
         if let Some(note) = note {
             self.warn(&entry.place, note);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use quorate_server::config::encoding;
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
 
@@ -217,13 +218,15 @@ impl Flags {
             failure!(Usage: "--config-file {path}: {}", why.lines().next().unwrap_or_default())
         };
         let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
-        let text = quorate_server::config::text(&bytes).map_err(|error| invalid(&error))?;
+        let text = encoding::decode(&bytes).map_err(|error| invalid(&error))?;
         let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
         let documents: Vec<Option<BTreeMap<String, Value>>> =
             serde_saphyr::from_str_multiple_with_options(&text, options)
                 .map_err(|error| invalid(&error))?;
         // etcd reads only the first document.
-        for (key, value) in documents.into_iter().next().flatten().unwrap_or_default() {
+        let document = documents.into_iter().next().flatten().unwrap_or_default();
+        encoding::check_parsed(&format!("{document:?}"), &text).map_err(|error| invalid(&error))?;
+        for (key, value) in document {
             // etcd ignores the case of keys.
             let key = key.to_ascii_lowercase();
             let prefix = match (key.as_str(), &value) {

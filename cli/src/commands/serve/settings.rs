@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, value_parser};
-use quorate_server::config::{self, Flag, Override};
+use quorate_server::config::{Flag, Override, encoding};
 
 use crate::{Exit, Failure, jvm_flags, logging};
 
@@ -182,6 +182,8 @@ fn first_line(path: &Path) -> std::io::Result<String> {
     const BYTES_MAX: u64 = 4096;
     let mut bytes = Vec::new();
     File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
-    let text = config::text(&bytes).map_err(std::io::Error::other)?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
+    let text = encoding::decode(&bytes).map_err(std::io::Error::other)?;
+    let line = text.lines().next().unwrap_or_default();
+    encoding::check(line, 1).map_err(std::io::Error::other)?;
+    Ok(line.to_owned())
 }

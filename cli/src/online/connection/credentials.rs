@@ -10,8 +10,8 @@ use std::path::Path;
 use std::sync::Once;
 
 use quorate_client::SaslLogin;
-use quorate_server::config::jaas;
-use quorate_server::config::jaas::Section;
+use quorate_server::config::encoding;
+use quorate_server::config::jaas::{self, Section};
 
 use super::kerberos;
 use crate::online::contexts;
@@ -132,6 +132,7 @@ impl Credentials {
             say!(err: "warning: {path} contains no credentials: add a line such as digest:user:password");
         }
         lines.try_for_each(|(number, line): (usize, &str)| {
+            encoding::check(line, number).map_err(|error| usage(&format!("{path}: {error}")))?;
             let quoted = trimmed(line).strip_prefix('"');
             let added = match quoted.and_then(|it| it.strip_suffix('"')) {
                 Some(quoted) => self.add(quoted),
@@ -264,6 +265,26 @@ mod tests {
         assert!(of(&["kerberos"]).expect("it is good").login.is_some());
         for wrong in ["kerberos:alice:secret", "kerberos:keytab=/k,cache=/c"] {
             assert!(!of(&[wrong]).expect_err(wrong).contains("secret"));
+        }
+    }
+
+    #[test]
+    fn invalid_utf_8_is_ignored_in_a_comment_and_refused_in_a_password() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("auth");
+        let read = |bytes: &[u8]| {
+            std::fs::write(&path, bytes).expect("it is written");
+            of(&[&format!("@{}", path.display())])
+        };
+        let found = read(b"# f\xfcr\ndigest:a:b\n").expect("valid credentials");
+        assert_eq!(found.identities, [("digest".to_owned(), "a:b".to_owned())]);
+        for bytes in [
+            &b"# f\xfcr\ndigest:a:secret\xe4\n"[..],
+            b"// f\xfcr\nClient { DigestLoginModule required username=a password=\"secret\xe4\"; };",
+        ] {
+            let error = read(bytes).expect_err("the password is not UTF-8");
+            assert!(error.contains("line 2") && error.contains("iconv"), "{error}");
+            assert!(!error.contains("secret"), "{error}");
         }
     }
 

@@ -1,18 +1,18 @@
 //! Lines become writes to an ensemble that runs, in their order and many at a time.
 
-use std::fs;
 use std::io::BufRead;
 
 use clap::ArgMatches;
 use quorate_client::{Client, Error, Reason};
 use quorate_protocol::AclEntry;
+use quorate_server::config::encoding;
 use quorate_state::ZnodeKind;
 use tokio::sync::mpsc;
 
 use super::{Import, ImportError, missing_upto};
 use crate::online::counters::{Budget, Counters};
 use crate::online::writes::{Writes, Written};
-use crate::online::{Cli, below, relative, with_session};
+use crate::online::{Cli, below, contexts, relative, with_session};
 use crate::print;
 use crate::shared::lines::{Line, LineError, Reader, bad};
 use crate::shared::progress;
@@ -90,8 +90,8 @@ async fn connect(cli: &Cli, given: &Import) -> Result<Client, Failure> {
     };
     let client = cli.client().await.map_err(failed)?;
     if let Some(path) = &given.auth_file {
-        let credentials = fs::read_to_string(path)
-            .map_err(|error| failure!(Usage: "{}: {error}", path.display()))?;
+        let credentials = contexts::text_of(path)?;
+        encoding::check(&credentials, 1).map_err(|error| contexts::unusable(path, &error))?;
         let credentials = credentials.trim_end_matches(['\r', '\n']).to_owned();
         let known = client.authenticate("digest", credentials).await;
         known.or_fail(Exit::Other)?;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Parser;
 use quorate_client::operation::Created;
 use quorate_client::{AclEntry, Done, Transaction};
+use quorate_server::config::encoding;
 
 use super::super::shell::words::words;
 use super::super::suggest::hint;
@@ -129,11 +130,17 @@ fn lines(cli: &Cli, given: &Txn) -> Result<Vec<(String, String)>, Failure> {
             data: None,
             file: given.file.clone(),
         };
-        let text = data::given_or_piped(cli, &file, MISSING)?;
-        let text = String::from_utf8(text)
-            .map_err(|_| failure!(Usage: "txn: the operations are not valid UTF-8"))?;
-        let lines = text.trim_start_matches('\u{feff}').lines();
-        ("line", lines.map(str::to_owned).collect())
+        let bytes = data::given_or_piped(cli, &file, MISSING)?;
+        let text = encoding::decode(&bytes).map_err(|error| failure!(Usage: "txn: {error}"))?;
+        // Data in valid UTF-8 may contain U+FFFD.
+        if str::from_utf8(&bytes).is_err() {
+            (1..)
+                .zip(text.lines())
+                .filter(|(_, line)| !line.trim_start().starts_with('#'))
+                .try_for_each(|(number, line)| encoding::check(line, number))
+                .map_err(|error| failure!(Usage: "txn: {error}"))?;
+        }
+        ("line", text.lines().map(str::to_owned).collect())
     } else {
         ("operation", given.operations.clone())
     };

@@ -31,7 +31,7 @@ fn one_configuration_may_be_written_in_many_ways() {
 }
 
 #[test]
-fn a_path_is_read_as_utf_8_and_as_latin_1_only_if_it_is_not() {
+fn a_path_is_read_as_utf_8() {
     let path = |bytes: &[u8]| {
         let files = Files::raw(&[b"clientPort=1\ndataDir=/d/", bytes, b"\n"].concat());
         files.config().data_dir
@@ -40,7 +40,6 @@ fn a_path_is_read_as_utf_8_and_as_latin_1_only_if_it_is_not() {
         path("städte/東京/🦀".as_bytes()),
         PathBuf::from("/d/städte/東京/🦀")
     );
-    assert_eq!(path(b"st\xe4dte"), PathBuf::from("/d/städte"));
     assert_eq!(path(b"st\\u00e4dte"), PathBuf::from("/d/städte"));
     assert_eq!(
         path(b"with blanks = and #"),

@@ -3,7 +3,9 @@
 //! Variation | Source | Result
 //! ---|---|---
 //! byte order mark, CR LF | Notepad, PowerShell | read
-//! UTF-16 | PowerShell's `>`, Notepad's Unicode | read
+//! UTF-16 with a byte order mark | PowerShell's `>`, Notepad's Unicode | read
+//! UTF-16 without one | `iconv` | rejected, naming the conversion
+//! Latin-1 | older editors | ignored in comments; elsewhere rejected, naming the line and the conversion
 //! UTF-16 appended to another encoding | PowerShell's `>>` | rejected, naming the line
 //! NUL bytes | a crash | rejected, naming the line
 //! `.txt` at the end of the name | Notepad | rejected, naming the file that exists
@@ -31,8 +33,6 @@ fn encodings(text: &str) -> Vec<Vec<u8>> {
         format!("\u{feff}{text}").into_bytes(),
         utf_16(text, "\u{feff}", u16::to_le_bytes),
         utf_16(text, "\u{feff}", u16::to_be_bytes),
-        utf_16(text, "", u16::to_le_bytes),
-        utf_16(text, "", u16::to_be_bytes),
     ]
 }
 
@@ -57,6 +57,41 @@ fn config_dynamic_and_myid_files_load_in_every_encoding_and_line_ending() {
             assert_eq!(config.members.len(), 3, "{main:?}");
             assert_eq!(config.data_dir, files.path("städte"));
         }
+    }
+}
+
+#[test]
+fn utf_16_without_a_byte_order_mark_is_rejected_with_the_conversion() {
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let bytes = utf_16("# comment\ndataDir=/d\nclientPort=1\n", "", order);
+        names(&Files::raw(&bytes).error(), &["zoo.cfg:1: ", "iconv"]);
+    }
+}
+
+#[test]
+fn invalid_utf_8_in_a_comment_is_ignored() {
+    let text = b"# d\xe9p\xf4t \xe4\ndataDir=/d/st\xc3\xa4dte\n! \xff\nclientPort=1\ntickTime=700 # f\xfcr\n";
+    let config = Files::raw(text).config();
+    assert_eq!(config.data_dir, PathBuf::from("/d/städte"));
+    assert_eq!(config.tick_ms, 700);
+}
+
+#[test]
+fn invalid_utf_8_in_a_key_or_value_is_rejected_with_the_line_and_the_conversion() {
+    let lines: [&[u8]; 7] = [
+        b"dataLogDir=/st\xe4dte",
+        b"dataLogDir=/d/\\\n  st\xe4dte",
+        // In a path or password, this may be part of the value.
+        b"dataLogDir=/d # f\xfcr",
+        b"ssl.keyStore.password=hush # f\xfcr",
+        b"ssl.keyStore.password=hush\xe4",
+        b"tickTime\xa0=700",
+        b"unknown=\xe4",
+    ];
+    for line in lines {
+        let error = Files::raw(&[b"# \xe4\ndataDir=/d\nclientPort=1\n", line].concat()).error();
+        names(&error, &["zoo.cfg:4: ", "iconv"]);
+        assert!(!error.contains("hush"), "{error}");
     }
 }
 
