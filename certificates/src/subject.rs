@@ -2,8 +2,6 @@
 //!
 //! ACLs that were written for ZooKeeper name a client's subject so, and are compared letter for letter.
 
-use std::fmt::Write as _;
-
 use crate::der::{Element, Malformed, Reader, tag};
 use crate::names::Attribute;
 
@@ -58,12 +56,8 @@ fn attribute(set: &mut Reader<'_>) -> Result<String, Malformed> {
     Ok(match (keyword, text(value)) {
         (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(&text)),
         (keyword, _) => {
-            let mut name = format!("{}=#", keyword.map_or(&*key, |(_, keyword)| keyword));
-            for byte in value.whole {
-                // Writing to a string does not fail.
-                let _ = write!(name, "{byte:02x}");
-            }
-            name
+            let keyword = keyword.map_or(&*key, |(_, keyword)| keyword);
+            format!("{keyword}=#{}", hex::encode(value.whole))
         }
     })
 }

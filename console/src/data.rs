@@ -157,17 +157,8 @@ pub(crate) fn typed(text: &str, is_hex: bool) -> Result<Vec<u8>, Failure> {
     if !is_hex {
         return Ok(text.replace("\r\n", "\n").into());
     }
-    let digits: Vec<_> = text
-        .chars()
-        .filter(|it| !it.is_whitespace())
-        .map(|it| it.to_digit(16))
-        .collect();
-    let bytes = digits
-        .chunks(2)
-        .map(|pair| u8::try_from(pair[0]? * 16 + (*pair.get(1)?)?).ok());
-    bytes
-        .collect::<Option<_>>()
-        .ok_or_else(|| failure!(Usage: "Invalid hex: write each byte as two digits, 0-9 or a-f"))
+    hex::decode(text.replace(char::is_whitespace, ""))
+        .map_err(|_| failure!(Usage: "Invalid hex: write each byte as two digits, 0-9 or a-f"))
 }
 
 #[cfg(test)]

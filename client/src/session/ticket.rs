@@ -32,11 +32,8 @@ impl SessionTicket {
 
     /// Serializes the ticket as one line of text, which [`SessionTicket::from_str`] parses.
     pub fn export(&self) -> String {
-        let mut text = format!("{:x}-{:x}-", self.id.get(), self.last_zxid.0);
-        for byte in self.password.as_bytes() {
-            text.push_str(&format!("{byte:02x}"));
-        }
-        text
+        let password = hex::encode(self.password.as_bytes());
+        format!("{:x}-{:x}-{password}", self.id.get(), self.last_zxid.0)
     }
 
     /// Writes the ticket to a file that only its owner can read, replacing the file atomically.
@@ -80,16 +77,9 @@ impl FromStr for SessionTicket {
         };
         let id = SessionId::new(number()?).ok_or(InvalidTicket)?;
         let last_zxid = Zxid(number()?);
-        let password = parts.next().filter(|password| password.is_ascii());
-        let password = password.ok_or(InvalidTicket)?.as_bytes();
+        let password = parts.next().ok_or(InvalidTicket)?;
         let mut bytes = [0; Password::BYTES];
-        if password.len() != 2 * bytes.len() {
-            return Err(InvalidTicket);
-        }
-        for (byte, digits) in bytes.iter_mut().zip(password.chunks(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| InvalidTicket)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| InvalidTicket)?;
-        }
+        hex::decode_to_slice(password, &mut bytes).map_err(|_| InvalidTicket)?;
         Ok(Self {
             id,
             password: Password::new(bytes),

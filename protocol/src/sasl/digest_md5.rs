@@ -53,15 +53,15 @@ impl Exchange<'_> {
         };
         let a2 = md5(&[kind, self.uri]);
         let parts = [
-            hex(&a1).as_bytes(),
+            hex::encode(a1).as_bytes(),
             self.nonce,
             self.count,
             self.cnonce,
             self.qop,
-            hex(&a2).as_bytes(),
+            hex::encode(a2).as_bytes(),
         ]
         .join(&b':');
-        hex(&md5(&[&parts]))
+        hex::encode(md5(&[&parts]))
     }
 }
 
@@ -147,8 +147,4 @@ fn md5(parts: &[&[u8]]) -> [u8; 16] {
         hash.update(part);
     }
     hash.finalize().into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -58,7 +58,7 @@ impl LocalKey {
     pub(super) fn new() -> Self {
         let mut bytes = [0; KEY_BYTES];
         SystemRandomness.fill(&mut bytes);
-        Self(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(hex::encode(bytes))
     }
 
     pub(super) fn as_str(&self) -> &str {

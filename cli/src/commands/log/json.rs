@@ -375,7 +375,7 @@ fn data(bytes: Option<&[u8]>) -> Option<Data<'_>> {
     bytes.map(|bytes| match std::str::from_utf8(bytes) {
         Ok(text) => Data::Text(text),
         Err(_) => Data::Bytes {
-            hex: bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+            hex: hex::encode(bytes),
         },
     })
 }
