@@ -215,11 +215,7 @@ pub(crate) fn count(number: impl Display) -> String {
 }
 
 pub(crate) fn bytes(bytes: u64) -> String {
-    let mut units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)].into_iter();
-    match units.find(|(_, bits)| bytes >> bits > 0) {
-        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1u64 << bits) as f64),
-        None => format!("{bytes} B"),
-    }
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
 /// In the two largest units.

@@ -23,17 +23,10 @@ pub(super) fn znodes(number: u64) -> String {
 
 /// `12.3 KiB`
 pub(super) fn size(bytes: u64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    match units.iter().find(|(_, shift)| bytes >> shift > 0) {
-        None => format!("{bytes} B"),
-        Some((unit, shift)) => {
-            let tenths = (u128::from(bytes) * 10 + (1 << (shift - 1))) >> shift;
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
-        }
-    }
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
-/// `512`, `10k`, `1M`
+/// Parses `512`, `10k` or `1M`. Every unit is a power of 1024, whereas `bytesize` reads `k` as 1000.
 pub(in super::super) fn parse_size(text: &str) -> Result<u64, String> {
     let end = text.find(|letter: char| !letter.is_ascii_digit());
     let (digits, unit) = text.split_at(end.unwrap_or(text.len()));
@@ -71,7 +64,7 @@ mod tests {
             (1024, "1.0 KiB"),
             (1536, "1.5 KiB"),
             (1 << 20, "1.0 MiB"),
-            (u64::MAX, "16777216.0 TiB"),
+            (u64::MAX, "16.0 EiB"),
         ] {
             assert_eq!(size(bytes), text);
         }
