@@ -1,4 +1,4 @@
-//! Certificate validation and selection for rustls clients and servers, compatible with Java.
+//! Internal to Quorate: certificate validation and selection for rustls, compatible with Java.
 //!
 //! Start with [`Trust`] to validate a peer's certificate, and [`Identity`] to choose among several keys. [`Refusal`]
 //! explains why a certificate was rejected.

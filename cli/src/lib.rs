@@ -1,4 +1,4 @@
-//! The `quorate` binary: arguments in, an exit code out.
+//! Internal to Quorate: the commands of the `quorate` binary.
 //!
 //! This file is the one place that knows exit codes (`Exit`) and prints errors: one line on
 //! standard error, `quorate: what is wrong: what to do`. A user's mistake never shows a backtrace.

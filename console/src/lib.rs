@@ -1,4 +1,4 @@
-//! The web console on a Quorate server's admin port.
+//! Internal to Quorate: the web console on a server's admin port.
 //!
 //! A view is a function from a request to markup. A page has it once, and a stream of server-sent events again and again,
 //! at a pace that follows from what it costs. Views read the replica. Actions write through a session with the visitor's

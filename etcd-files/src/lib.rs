@@ -1,4 +1,4 @@
-//! Reads etcd's data directories, and reads and writes its snapshot files.
+//! Internal to Quorate: reads etcd's data directories, and reads and writes its snapshot files.
 //!
 //! Start with [`StoppedMember`] for a data directory, [`load_snapshot`] for a snapshot file, and [`Snapshot`] to write one.
 //! The formats are those of etcd 3.4 to 3.7. Nothing here modifies etcd's files, and everything blocks.

@@ -1,4 +1,4 @@
-//! etcd's v3 API on a Quorate server.
+//! Internal to Quorate: etcd's v3 API on a Quorate server.
 //!
 //! Start with [`EtcdPort`]: [`EtcdPort::open`] binds the port, and [`EtcdPort::serves`] connects it to a running server.
 //! [`client::Client`] is a minimal client for the messages in [`wire`].

@@ -1,4 +1,4 @@
-//! Kerberos authentication (SASL GSSAPI) for Quorate servers and clients.
+//! Internal to Quorate: Kerberos authentication (SASL GSSAPI) for servers and clients.
 //!
 //! - A server passes a client's tokens to an [`Acceptor`], and maps the resulting [`Principal`] to a user name with
 //!   [`NameRules`].

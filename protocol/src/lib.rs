@@ -1,4 +1,4 @@
-//! The ZooKeeper client wire protocol: encoding, framing and records, without I/O.
+//! Internal to Quorate: the ZooKeeper client wire protocol (encoding, framing and records), without I/O.
 //!
 //! Start with [`frame::FrameCodec`] to split a byte stream into frames and [`handshake`] for the
 //! first frame in each direction. Every later frame is a [`RequestHeader`] and a [`Request`], or a

@@ -1,6 +1,6 @@
-//! The Quorate server as a library: client and peer ports, Raft replication and storage.
+//! Internal to Quorate: the server, with its client and peer ports, Raft replication and storage.
 //!
-//! Embedding a server takes four steps:
+//! Only the names on this page are stable. Embedding a server takes four steps:
 //!
 //! 1. **Configure:** [`FullConfig::load`](config::FullConfig::load) reads a `zoo.cfg`, overrides, or both.
 //! 2. **Start:** call [`Server::start_with`], and wait for [`Server::ready`]. While the server runs, watch [`Server::failed`]
@@ -44,8 +44,8 @@
 //! # }
 //! ```
 //!
-//! [`repair`] has further operations on a server's files. To run servers in tests, use the `quorate-testing` crate instead.
-//! The other modules are the parts that a [`Server`] is built from, and most programs do not need them.
+//! To run servers in tests, use the `quorate-testing` crate instead. The other modules are public for Quorate's own crates, and
+//! change in any release.
 
 pub mod admin;
 mod archive;

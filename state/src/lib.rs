@@ -1,5 +1,4 @@
-//! The replicated state: the tree, its sessions and the rules of both, as plain synchronous
-//! functions.
+//! Internal to Quorate: the replicated tree, its sessions and the rules of both, as synchronous functions.
 //!
 //! Start with [`State`] and [`Command`].
 //! [`State::apply`] is the only way to change a [`State`]; [`State::read`] is the only way to look

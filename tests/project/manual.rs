@@ -191,14 +191,10 @@ fn without_tests(source: &str) -> &str {
         .unwrap_or_default()
 }
 
-/// Returns the lines of a source without comments, unit tests, and the re-exports that keep the paths of `compat/` items.
+/// Returns the lines of a source without comments and unit tests.
 fn product_code(source: &str) -> impl Iterator<Item = &str> {
-    let mut is_in_export = false;
-    without_tests(source).lines().filter(move |line| {
-        let is_export = is_in_export || line.starts_with("pub use crate::compat::");
-        is_in_export = is_export && !line.ends_with(';');
-        !is_export && !line.trim_start().starts_with("//")
-    })
+    let lines = without_tests(source).lines();
+    lines.filter(|line| !line.trim_start().starts_with("//"))
 }
 
 /// Returns the files of `server/src`, except `lib.rs` and those with only tests, by their path from there.

@@ -1,5 +1,4 @@
-//! What Apache ZooKeeper's servers leave on disk: read into a [`State`](quorate_state::State), and
-//! written from one.
+//! Internal to Quorate: reads Apache ZooKeeper's data files into a [`State`](quorate_state::State), and writes them from one.
 //!
 //! Start with [`Folders`] and [`load()`] to read a data directory, or [`export()`] to write one.
 //!

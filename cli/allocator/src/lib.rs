@@ -1,4 +1,4 @@
-//! The allocator, its settings, and how much memory it has taken.
+//! Internal to Quorate: the memory allocator, its settings and its statistics.
 //!
 //! Start with [`MiMalloc`] as the `#[global_allocator]`, and call [`take_back`] on threads that become idle.
 

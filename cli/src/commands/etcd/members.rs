@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
-use quorate_server::bootstrap::contact::discovery::discover as discover_members_with;
+use quorate_server::bootstrap::contact::discovery::discover;
 use quorate_server::bootstrap::files::is_prepared;
 use quorate_server::config::{ConfigWarning, FullConfig, Member, Override, Place, Role};
 use quorate_server::repair::offline::Folders;
@@ -456,7 +456,7 @@ impl Search {
 
     pub(super) async fn once(&self) -> Result<Finding, Failure> {
         let (mut reasons, mut is_running) = (Vec::new(), false);
-        let answers = discover_members_with(&self.full.config).await;
+        let answers = discover(&self.full.config).await;
         let is_listed = |member: &Member| {
             let mut listed = self.full.config.members.iter();
             listed.any(|it| it.addresses == member.addresses)
