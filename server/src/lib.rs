@@ -49,8 +49,6 @@
 
 pub mod admin;
 mod archive;
-pub mod backup;
-pub mod bootstrap;
 pub mod clients;
 pub mod config;
 pub mod consensus;
@@ -70,7 +68,7 @@ pub mod storage;
 pub mod system;
 pub mod traffic;
 
-pub use self::repair::offline;
-pub use self::server::start_up::StartError;
+pub use self::repair::{backup, offline};
+pub use self::server::start::StartError;
 pub use self::server::{Server, environment};
 pub use self::system::clock;

@@ -211,28 +211,28 @@ fn server_sources() -> impl Iterator<Item = (PathBuf, String)> {
 
 const ADAPTER: &str = "raft";
 
-/// The modules of `server/src`, from the top layer down. A module may use its own layer and those below it.
-const LAYERS: &[&[&str]] = &[
-    &["server", "bootstrap::start", "bootstrap::founder"],
-    &["clients"],
-    &["admin"],
-    &["archive"],
-    &["serving"],
-    &["backup", "repair", "bootstrap::files"],
-    &["consensus"],
-    &["leadership"],
-    &["health"],
-    &["membership", "bootstrap::contact", "bootstrap::rules"],
-    &[ADAPTER],
-    &["replica"],
-    &["traffic"],
-    &["peers"],
-    &["metrics"],
-    &["locks"],
-    &["security"],
-    &["config"],
-    &["storage"],
-    &["system"],
+/// The directories of `server/src`, from the top layer down. A directory may use only those after it.
+const LAYERS: &[&str] = &[
+    "server",
+    "clients",
+    "admin",
+    "archive",
+    "serving",
+    "repair",
+    "consensus",
+    "leadership",
+    "health",
+    "membership",
+    ADAPTER,
+    "replica",
+    "traffic",
+    "peers",
+    "metrics",
+    "locks",
+    "security",
+    "config",
+    "storage",
+    "system",
 ];
 
 #[test]
@@ -242,15 +242,11 @@ fn server_directories_use_only_lower_layers_and_only_the_adapter_names_openraft(
             let rest = path.strip_prefix(module);
             rest.is_some_and(|rest| !rest.starts_with(|c: char| c.is_alphanumeric() || c == '_'))
         };
-        LAYERS.iter().position(|layer| layer.iter().any(is_within))
+        LAYERS.iter().position(is_within)
     };
     let mut uses = 0;
     for (path, text) in server_sources() {
-        let own = match path.to_string_lossy().replace('/', "::") {
-            // It only declares the parts.
-            module if module == "bootstrap::mod.rs" => layer("bootstrap::rules"),
-            module => layer(&module),
-        };
+        let own = layer(&path.to_string_lossy());
         let own = own.unwrap_or_else(|| panic!("{} is in no directory of LAYERS", path.display()));
         for line in product_code(&text) {
             let may_name_openraft = Some(own) == layer(ADAPTER);

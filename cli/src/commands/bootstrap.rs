@@ -11,8 +11,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{ArgGroup, Args, FromArgMatches};
-use quorate_server::bootstrap::files::{BootstrapError, write_bootstrap_marker};
 use quorate_server::config::{Config, FullConfig};
+use quorate_server::repair::bootstrap::{BootstrapError, write_bootstrap_marker};
 
 use self::endpoint::Status;
 use super::container;

@@ -11,11 +11,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
-use quorate_server::bootstrap::files::zookeeper::note_exported;
-use quorate_server::bootstrap::files::zookeeper_fence::{
+use quorate_server::repair::bootstrap::zookeeper::note_exported;
+use quorate_server::repair::bootstrap::zookeeper_fence::{
     UNFINISHED_EXPORT, move_zookeeper_files, name_for_old_files,
 };
-use quorate_server::bootstrap::files::{End, Legacy};
+use quorate_server::repair::bootstrap::{End, Legacy};
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::file::sync_name;
 use quorate_server::system::clock::{Clock as _, SystemClock};

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::value_parser;
 use quorate_protocol::Zxid;
-use quorate_server::bootstrap::files::{
+use quorate_server::repair::bootstrap::{
     Holdings, LeftOut, Legacy, OnUndecodable, RenewError, Renewed,
 };
 use quorate_server::storage::DataDir;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use quorate_protocol::internal::shell_word;
-use quorate_server::bootstrap::files::zookeeper_fence::move_zookeeper_files;
+use quorate_server::repair::bootstrap::zookeeper_fence::move_zookeeper_files;
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::{replace, sync_name};
 use quorate_server::storage::set_aside::is_stored_file;

@@ -11,7 +11,7 @@ mod verify;
 use std::fmt;
 use std::path::PathBuf;
 
-use quorate_server::backup::Manifest;
+use quorate_server::repair::backup::Manifest;
 use serde::Serialize;
 
 use crate::shared::holdings::When;

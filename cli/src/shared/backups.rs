@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use quorate_server::backup::{Archive, ArchiveError, SaveError};
+use quorate_server::repair::backup::{Archive, ArchiveError, SaveError};
 
 use super::files;
 use super::http::INTERRUPTED;

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::Zxid;
 use quorate_protocol::internal::shell_word;
-use quorate_server::bootstrap::files::Terms;
-use quorate_server::bootstrap::files::zookeeper::{self, TakeoverError};
 use quorate_server::config::{Config, FullConfig, encoding};
+use quorate_server::repair::bootstrap::zookeeper::TakeoverError;
+use quorate_server::repair::bootstrap::{Terms, zookeeper};
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::log::LogOptions;
 use quorate_server::storage::{DataDir, StorageError};

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 
 use quorate_protocol::Zxid;
 use quorate_protocol::internal::shell_word;
-use quorate_server::bootstrap::files::{End, Holdings};
+use quorate_server::repair::bootstrap::{End, Holdings};
 use quorate_server::storage::Identity;
 
 use super::files::Places;

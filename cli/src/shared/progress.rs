@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use quorate_server::backup::Progress;
+use quorate_server::repair::backup::Progress;
 
 /// What is done by then needs no line.
 const PATIENCE: Duration = Duration::from_millis(500);

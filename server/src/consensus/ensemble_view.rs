@@ -3,7 +3,7 @@
 use quorate_protocol::Zxid;
 
 use super::Consensus;
-use crate::bootstrap::contact::etcd_history;
+use crate::membership::bootstrap::contact::etcd_history;
 use crate::membership::peer_admission::EnsembleView;
 use crate::peers::wire::{History, Standing};
 use crate::raft::leadership::Leadership;

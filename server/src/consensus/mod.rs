@@ -23,10 +23,10 @@ use tokio::time::Instant;
 
 use self::backstop::Backstop;
 pub use self::start::Parts;
-use crate::bootstrap::contact::formation::FormationError;
 use crate::health::{Health, Readiness};
 use crate::leadership::LeadershipManager;
 use crate::membership::Cluster;
+use crate::membership::bootstrap::contact::formation::FormationError;
 use crate::membership::client_reconfig::PendingReconfig;
 use crate::metrics::Metrics;
 use crate::peers::Peers;

@@ -14,9 +14,9 @@ use tempfile::TempDir;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Consensus;
-use crate::bootstrap::contact::formation::FormationError;
-use crate::bootstrap::contact::survey::Applicant;
 use crate::config::{Config, Override};
+use crate::membership::bootstrap::contact::formation::FormationError;
+use crate::membership::bootstrap::contact::survey::Applicant;
 use crate::membership::peer_admission::PeerAdmission;
 use crate::membership::rules::reconcile::Age;
 use crate::membership::server_lines::ServerLines;

@@ -8,7 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::Health;
-use crate::bootstrap::contact::formation::ask_status;
+use crate::membership::bootstrap::contact::formation::ask_status;
 use crate::peers::PeerError;
 use crate::peers::wire::{ServerStatus, Standing};
 

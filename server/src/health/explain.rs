@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::Health;
 use super::stalls::STALLED;
-use crate::bootstrap::contact::formation::describe_server;
+use crate::membership::bootstrap::contact::formation::describe_server;
 use crate::peers::wire::Standing;
 use crate::raft::timings::{EXPLAIN_AFTER, REPORT_INTERVAL};
 

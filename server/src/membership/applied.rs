@@ -6,7 +6,8 @@ use quorate_state::{Action, Configuration, State};
 
 use super::roster::Roster;
 use super::{Inputs, seats};
-use crate::bootstrap::contact::usage::{self, Usage};
+use crate::membership::bootstrap::contact::usage;
+use crate::membership::bootstrap::contact::usage::Usage;
 use crate::raft::applier::Observer;
 use crate::raft::types::Membership;
 

@@ -18,7 +18,7 @@ use super::plan::{Plan, ReconfigError, ReconfigRequest, plan};
 use super::reconciler::{Goal, Progress};
 use super::rules::reconcile::{Age, Desired, Obstacle};
 use super::{Cluster, seats};
-use crate::bootstrap::contact::formation::ask_status;
+use crate::membership::bootstrap::contact::formation::ask_status;
 use crate::peers::{PeerRequest, PeerResponse};
 use crate::raft::leadership::Leadership;
 use crate::raft::timings::{ANSWER_PATIENCE, ANSWER_SLACK, RETRY, STARTUP_GRACE};

@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Cluster;
 use super::server_lines::ServerLines;
-use crate::bootstrap::contact::formation::ask_status;
 use crate::config::Config;
+use crate::membership::bootstrap::contact::formation::ask_status;
 use crate::raft::timings::LINES_FILE_INTERVAL;
 use crate::system::tasks;
 

@@ -4,6 +4,7 @@
 //! the Raft adapter in `raft/`. The public modules keep their released paths under [`crate::consensus`].
 
 pub(crate) mod applied;
+pub mod bootstrap;
 pub mod change;
 pub mod client_reconfig;
 mod from_server_lines;
@@ -35,12 +36,12 @@ use self::record::MemberRecord;
 use self::roster::Roster;
 pub(crate) use self::seats::configuration;
 use self::server_lines::ServerLines;
-use crate::bootstrap::contact::exchange::Exchange;
-use crate::bootstrap::contact::formation::Plan;
-use crate::bootstrap::contact::rivals::Rivals;
-use crate::bootstrap::contact::rollback::Rollback;
-use crate::bootstrap::contact::usage::Usage;
 use crate::config::Config;
+use crate::membership::bootstrap::contact::exchange::Exchange;
+use crate::membership::bootstrap::contact::formation::Plan;
+use crate::membership::bootstrap::contact::rivals::Rivals;
+use crate::membership::bootstrap::contact::rollback::Rollback;
+use crate::membership::bootstrap::contact::usage::Usage;
 use crate::peers::Peers;
 use crate::peers::wire::StatusAsked;
 use crate::raft::background::Tasks;

@@ -16,12 +16,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::server_lines::ServerLines;
-use crate::bootstrap::contact::discovery::NO_SERVER;
-use crate::bootstrap::contact::etcd_history::origin_query;
-use crate::bootstrap::contact::evidence::addresses;
-use crate::bootstrap::contact::exchange::Exchange;
-use crate::bootstrap::contact::formation::TWO_ENSEMBLES;
-use crate::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
+use crate::membership::bootstrap::contact::discovery::NO_SERVER;
+use crate::membership::bootstrap::contact::etcd_history::origin_query;
+use crate::membership::bootstrap::contact::evidence::addresses;
+use crate::membership::bootstrap::contact::exchange::Exchange;
+use crate::membership::bootstrap::contact::formation::TWO_ENSEMBLES;
+use crate::membership::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
 use crate::peers::wire::{
     Founding, History, ServerStatus, Standing, StatusAsked, ZookeeperHistory,
 };

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use super::server_lines::ServerLines;
 use super::{Cluster, seats};
-use crate::bootstrap::contact::exchange::ReportedMembership;
 use crate::config::Config;
+use crate::membership::bootstrap::contact::exchange::ReportedMembership;
 use crate::raft::timings::{MAINTENANCE_INTERVAL, REPORT_INTERVAL};
 use crate::raft::types::{Stage, StoredMembership};
 use crate::storage::data_dir::Continued;

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 
 use super::Cluster;
 use super::rules::is_majority;
-use crate::bootstrap::contact::formation::ask_status;
+use crate::membership::bootstrap::contact::formation::ask_status;
 use crate::peers::wire::Standing;
 
 impl Cluster {

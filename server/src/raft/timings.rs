@@ -199,7 +199,7 @@ pub(crate) const FORMATION_PAUSE: Duration = heartbeats(2);
 pub(crate) const STATUS_PATIENCE: Duration = heartbeats(60);
 /// The pause while a bootstrap ballot is in progress.
 pub(crate) const BALLOT_PAUSE: Duration = ms(20);
-/// The unit of the delays in `bootstrap::rules::ballot`.
+/// The unit of the delays in `membership::bootstrap::rules::ballot`.
 /// Once a ballot has begun, the measured round trips and the time to store a promise are added.
 pub(crate) const FOUNDING_TURN: Duration = heartbeats(20);
 /// A leader connects to a member's reopened port within this time: it tries at each heartbeat, or after a lane's pause.
@@ -207,7 +207,7 @@ pub(crate) const FOUNDING_TURN: Duration = heartbeats(20);
 pub(crate) fn leader_connects_within(heartbeat_ms: u32) -> Duration {
     ms(50 + 2 * u64::from(heartbeat_ms))
 }
-/// A running member reports its membership to a server that refuses it within this time: see `bootstrap::contact::rollback`.
+/// A running member reports its membership to a server that refuses it within this time: see `membership::bootstrap::contact::rollback`.
 /// A later report still stops that server.
 pub(crate) fn rollback_notice_within(heartbeat_ms: u32) -> Duration {
     ms(400 + 4 * u64::from(heartbeat_ms))

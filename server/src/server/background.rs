@@ -9,9 +9,9 @@ use tokio_util::task::TaskTracker;
 #[cfg(feature = "http")]
 use crate::admin::metrics;
 use crate::archive;
-use crate::backup::schedule::Schedule;
 use crate::health::{features, stalls};
 use crate::locks::HistoryFile;
+use crate::repair::backup::schedule::Schedule;
 use crate::security::authentication::kerberos::check_keytab;
 use crate::serving::node::Node;
 use crate::serving::{

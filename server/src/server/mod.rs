@@ -3,7 +3,7 @@
 mod background;
 pub mod environment;
 mod replicated;
-pub(crate) mod start_up;
+pub(crate) mod start;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,24 +21,24 @@ use tokio_util::task::TaskTracker;
 
 use self::environment::Environment;
 use self::replicated::Replicated;
-use self::start_up::StartError;
-use crate::bootstrap::contact::formation::{Misfit, Plan};
-use crate::bootstrap::files::first_start::end_permit;
-use crate::bootstrap::start::{self, PeerSide, Ready, Start};
+use self::start::{PeerSide, Ready, Start, StartError};
 use crate::clients::listener::ClientPort;
 use crate::clients::socket::ClientSockets;
 use crate::clients::startup_port::StartupPort;
 use crate::config::{Config, FullConfig};
 #[cfg(test)]
 use crate::consensus::Consensus;
+use crate::membership::bootstrap::contact::formation::{Misfit, Plan};
 use crate::membership::record::MemberRecord;
 use crate::membership::server_lines::known_addresses;
 use crate::peers::Links;
 use crate::raft::{Role, Stopped};
+use crate::repair::bootstrap::first_start::end_permit;
 use crate::replica::outbox::OutOfService;
 use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{HttpTls, ServerTls, TlsError};
+use crate::server::start;
 use crate::serving::drain::Drain;
 use crate::serving::inside::Inside;
 use crate::serving::kv::KvShared;
@@ -296,7 +296,7 @@ impl Server {
     ///
     /// As [`Server::start_with`].
     pub fn check(config: &Config) -> Result<(), StartError> {
-        start_up::check::check(config)
+        start::check::check(config)
     }
 
     /// Starts a server in the system's environment.

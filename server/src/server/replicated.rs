@@ -7,13 +7,12 @@ use quorate_state::Rules;
 
 use super::environment::Environment;
 use super::random;
-use super::start_up::StartError;
-use crate::bootstrap::contact::formation::Misfit;
-use crate::bootstrap::start::{Beginning, PeerSide};
+use super::start::StartError;
 use crate::config::Config;
 use crate::consensus::{Consensus, Parts};
 use crate::health::features::Versions;
 use crate::membership::MemberRules;
+use crate::membership::bootstrap::contact::formation::Misfit;
 use crate::membership::record::MemberRecord;
 use crate::metrics::Metrics;
 use crate::raft::ServerRun;
@@ -24,6 +23,7 @@ use crate::replica::budget::ProposalBudget;
 use crate::replica::extensions::Extensions;
 use crate::replica::session_tracker::SessionTracker;
 use crate::security::audit::AuditLog;
+use crate::server::start::{Beginning, PeerSide};
 use crate::serving::memory::{MemoryBudget, in_memory};
 
 /// A session expires at most this fraction of a tick after the leader's timer has run out: 1 % of the shortest default timeout.

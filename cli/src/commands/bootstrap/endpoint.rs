@@ -16,8 +16,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use parking_lot::Mutex;
 use quorate_server::admin::access::is_same;
-use quorate_server::bootstrap::files::{BootstrapError, has_data, write_bootstrap_marker};
 use quorate_server::config::Config;
+use quorate_server::repair::bootstrap::{BootstrapError, has_data, write_bootstrap_marker};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -6,8 +6,8 @@
 
 use std::path::Path;
 
-use quorate_server::bootstrap::files::force::{FORCE_MARKER, entered_with_force_flag};
-use quorate_server::bootstrap::files::force_new_ensemble;
+use quorate_server::repair::bootstrap::force::{FORCE_MARKER, entered_with_force_flag};
+use quorate_server::repair::bootstrap::force_new_ensemble;
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::replace;

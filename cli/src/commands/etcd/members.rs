@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
-use quorate_server::bootstrap::contact::discovery::discover;
-use quorate_server::bootstrap::files::is_prepared;
 use quorate_server::config::{ConfigWarning, FullConfig, Member, Override, Place, Role};
+use quorate_server::membership::bootstrap::contact::discovery::discover;
+use quorate_server::repair::bootstrap::is_prepared;
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::DataDir;
 use quorate_server::storage::file::replace;

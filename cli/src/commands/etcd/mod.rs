@@ -113,7 +113,7 @@ fn serve_or_check(flags: &Flags) -> Result<Exit, Failure> {
         quorate_server::repair::offline::access::check(&full.config).map_err(|error| {
             Failure::new(Exit::DataDirectory, super::check::access::explain(&error))
         })?;
-        let is_verified = quorate_server::bootstrap::files::etcd::verify_etcd_data(
+        let is_verified = quorate_server::repair::bootstrap::etcd::verify_etcd_data(
             data_dir,
             &full.config.log_dir,
         );

@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use quorate_server::backup;
+use quorate_server::repair::backup;
 use quorate_server::repair::offline::merge::{MergeError, Merged, Source, merge};
 use quorate_server::repair::offline::{Folders, ZxidBase};
 use quorate_server::storage::StorageError;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use quorate_server::backup::Archive;
+use quorate_server::repair::backup::Archive;
 
 use super::{Backup, Words};
 use crate::shared::files::{self, Form};

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use clap::value_parser;
-use quorate_server::backup::{
+use quorate_server::repair::backup::{
     Archive, Continuation, RestoreError, Restored, Sessions, migrate_etcd_snapshot, restore,
     restore_at, restore_etcd_snapshot,
 };
-use quorate_server::bootstrap::files::{Holdings, Terms};
+use quorate_server::repair::bootstrap::{Holdings, Terms};
 use quorate_server::repair::history::{Past, Timeline};
 use quorate_server::storage::DataDir;
 use quorate_server::system::clock::{Clock, SystemClock};

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_server::backup::{SaveOptions, Source, receive, save, stream};
+use quorate_server::repair::backup::{SaveOptions, Source, receive, save, stream};
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::StorageError;
 use quorate_server::system::clock::{Clock, SystemClock};

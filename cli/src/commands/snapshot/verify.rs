@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_server::bootstrap::files::{Holdings, Legacy, StoreSummary};
+use quorate_server::repair::bootstrap::{Holdings, Legacy, StoreSummary};
 use quorate_server::repair::offline::check::{Report, check};
 use serde::Serialize;
 

@@ -5,7 +5,7 @@ use std::io::BufRead;
 use std::path::Path;
 
 use quorate_protocol::Zxid;
-use quorate_server::backup::begin_with;
+use quorate_server::repair::backup::begin_with;
 use quorate_server::system::clock::SystemClock;
 use quorate_server::system::random::SystemRandomness;
 use quorate_state::{AclId, State, StateBuilder, StoredZnode, ZnodeKind};

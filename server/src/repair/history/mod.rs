@@ -26,7 +26,7 @@ pub use self::moment::Candidate;
 pub use self::remote::{Excerpt, Overview};
 pub use self::sequel::{Record, Sequel};
 pub use self::timeline::{Chain, Past, Timeline};
-use crate::backup::SaveError;
+use crate::repair::backup::SaveError;
 use crate::repair::offline::contents::Unreadable;
 use crate::storage::StorageError;
 

@@ -7,9 +7,9 @@ use quorate_state::{Applied, Command, PartialState, Scope, SnapshotError, State}
 use tokio_util::sync::CancellationToken;
 
 use super::{Chain, HistoryError, Stamp, Timeline};
-use crate::backup::SaveError;
 use crate::raft::snapshot_io;
 use crate::raft::types::Membership;
+use crate::repair::backup::SaveError;
 use crate::repair::offline::contents::{self, Contents};
 use crate::storage::log::LogEntry;
 use crate::storage::snapshots::SnapshotFile;

@@ -18,7 +18,7 @@ use super::chunk::Chunk;
 use super::timeline::time_of;
 use super::{HistoryError, Moment, Timeline};
 use crate::archive::archiver::{Archiver, Space};
-use crate::backup::Source;
+use crate::repair::backup::Source;
 use crate::repair::offline::Folders;
 use crate::repair::offline::check::check;
 use crate::repair::offline::maker::{BLANK, Maker, NORMAL, data};

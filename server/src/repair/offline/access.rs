@@ -8,8 +8,8 @@ use std::{fs, io};
 use rustix::fs::{Access, access};
 
 use super::Folders;
-use crate::bootstrap::files::ledger;
 use crate::config::Config;
+use crate::repair::bootstrap::ledger;
 use crate::repair::history::archive::folder_of;
 use crate::security::audit::DEFAULT_FILE;
 use crate::security::audit::files::OVERFLOW_SUFFIX;

@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::Folders;
-use crate::backup::name::describe_unscheduled;
-use crate::bootstrap::contact::formation::FormationError;
-use crate::bootstrap::files::Legacy;
-use crate::bootstrap::files::first_start::{check_data, check_folders, has_data};
 use crate::config::{Config, Override};
 use crate::membership::MemberRules;
+use crate::membership::bootstrap::contact::formation::FormationError;
 use crate::membership::server_lines::known_addresses;
+use crate::repair::backup::name::describe_unscheduled;
+use crate::repair::bootstrap::Legacy;
+use crate::repair::bootstrap::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::{HttpTls, ServerTls};
 use crate::storage::DataDir;
 use crate::storage::file::is_on_one_disk;

@@ -65,7 +65,7 @@ impl Folders {
     }
 
     /// Opens the directories without locking them. A server may be running, so callers must expect
-    /// files to change or disappear at any time, as [`Source`](crate::backup::Source) does.
+    /// files to change or disappear at any time, as [`Source`](crate::repair::backup::Source) does.
     ///
     /// # Errors
     ///

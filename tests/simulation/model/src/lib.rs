@@ -1,7 +1,7 @@
 //! Checks the server's membership and founding rules against the invariants, in bounded scenarios. See `README.md`.
 
 #[allow(dead_code, reason = "the models need not use every item that the server does")]
-#[path = "../../../../server/src/bootstrap/rules/mod.rs"]
+#[path = "../../../../server/src/membership/bootstrap/rules/mod.rs"]
 #[rustfmt::skip]
 mod bootstrap;
 mod founding;

@@ -228,7 +228,7 @@ impl Deployment {
         }
     }
 
-    /// Follows `bootstrap/contact/evidence.rs`. All servers are in one place.
+    /// Follows `membership/bootstrap/contact/evidence.rs`. All servers are in one place.
     fn party(&self, state: &State, data: Data, other: Data, id: impl Fn(usize) -> u64) -> Party {
         let fences = |is_command| is_command || self.reverts(Revert::ForkFences);
         let is_fork = state.ensembles[data.ensemble].parent == Some((other.ensemble, false));
@@ -278,7 +278,7 @@ impl Deployment {
         matches!(verdict, Verdict::Fenced | Verdict::GiveWay).then_some(verdict)
     }
 
-    /// Follows `set_aside_unused` in `bootstrap/start/mod.rs`, which reads the log again after the server has stopped.
+    /// Follows `set_aside_unused` in `server/start/mod.rs`, which reads the log again after the server has stopped.
     fn give_way(&self, state: &mut State, server: usize, other: usize) {
         let (Some(own), Some(other)) = (state.servers[server].data(), state.servers[other].data())
         else {

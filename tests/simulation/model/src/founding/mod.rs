@@ -228,7 +228,7 @@ impl Founding {
         };
         match self.bounds.seeds[server - 1] {
             Seed::Empty => Phase::Undecided(empty),
-            // Data to migrate are a permit, as in `bootstrap/files/first_start.rs`.
+            // Data to migrate are a permit, as in `repair/bootstrap/first_start.rs`.
             Seed::Source(source) => Phase::Undecided(Applicant {
                 has_source: true,
                 has_permit: has_permit || !source.origin.kind.is_by_command(),

@@ -1,6 +1,6 @@
 //! What an undecided server can observe, and what the real [`next_step`] decides from it.
 //!
-//! The originals are `bootstrap/contact/survey.rs` and `bootstrap/contact/exchange.rs`.
+//! The originals are `membership/bootstrap/contact/survey.rs` and `membership/bootstrap/contact/exchange.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

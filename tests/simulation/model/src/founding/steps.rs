@@ -1,6 +1,6 @@
 //! The durable effects of founding steps, of startup with data, and of faults.
 //!
-//! The originals are `bootstrap/start/`, `bootstrap/founder.rs` and `bootstrap/contact/rollback.rs`.
+//! The originals are `server/start/`, `server/start/founder.rs` and `membership/bootstrap/contact/rollback.rs`.
 
 use super::poll::Move;
 use super::state::{Applicant, Directory, Log, Names, Phase, Record, State, Voter};

@@ -6,8 +6,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use quorate_server::bootstrap::files::is_prepared;
 use quorate_server::config::Config;
+use quorate_server::repair::bootstrap::is_prepared;
 
 use super::machine::{Line, Machine};
 

@@ -23,7 +23,9 @@ pub(super) fn check(machine: &Machine, books: &Books, choice: u64) -> Result<(),
     };
     let folders = machine.folders().map_err(|error| failed(&error))?;
     let timeline = match Timeline::of_server(&folders) {
-        Err(HistoryError::Source(quorate_server::backup::SaveError::Joining { .. })) => {
+        Err(HistoryError::Source(quorate_server::repair::backup::SaveError::Joining {
+            ..
+        })) => {
             return Ok(());
         }
         timeline => timeline.map_err(|error| failed(&error))?,
