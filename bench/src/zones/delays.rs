@@ -39,9 +39,9 @@ pub(super) struct Delays {
 }
 
 /// The probe's samples.
-pub(super) struct Probe(Shared<Vec<Delays>>);
+pub(super) struct DelaySamples(Shared<Vec<Delays>>);
 
-impl Probe {
+impl DelaySamples {
     /// Discards the samples so far.
     pub(super) fn reset(&self) {
         self.0.lock().clear();
@@ -64,12 +64,12 @@ impl Probe {
 }
 
 /// Starts the relay and a probe that syncs a file in `dir`. Shortens the relay's delay by its measured overhead.
-pub(super) async fn start(dir: &Path) -> Result<Probe> {
+pub(super) async fn start(dir: &Path) -> Result<DelaySamples> {
     let listener = TcpListener::bind(RELAY_ADDRESS).context("starting the relay")?;
     fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
     let file = tempfile::tempfile_in(dir)?;
     let (one_way, samples) = (shared(ROUND_TRIP / 2), shared(Vec::new()));
-    let (delay, results) = (Arc::clone(&one_way), Probe(Arc::clone(&samples)));
+    let (delay, results) = (Arc::clone(&one_way), DelaySamples(Arc::clone(&samples)));
     spawn_real_time(RELAY_THREADS, move || relay(&listener, &delay))?;
     spawn_real_time("probe", move || probe(&file, &samples))?;
     tokio::time::sleep(CALIBRATION).await;

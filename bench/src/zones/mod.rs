@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use clap::Args;
 
-use self::delays::{Delays, Probe};
+use self::delays::{DelaySamples, Delays};
 use crate::compare::{JVM_WARMUP, heading, measure_in_the_end, wait_until_quiet, warm_up_jvms};
 use crate::load::Outcome;
 use crate::parse_positive_seconds;
@@ -160,7 +160,7 @@ async fn measure_all(
     args: &ZonesArgs,
     all: &mut [Servers],
     cells: &[Cell],
-    probe: &Probe,
+    probe: &DelaySamples,
 ) -> Result<Vec<Runs>> {
     let span = Duration::from_secs_f64(args.seconds);
     let mut results: Vec<Runs> = cells.iter().map(|_| Runs::new()).collect();

@@ -15,7 +15,7 @@ use quorate_server::repair::bootstrap::zookeeper::note_exported;
 use quorate_server::repair::bootstrap::zookeeper_fence::{
     UNFINISHED_EXPORT, move_zookeeper_files, name_for_old_files,
 };
-use quorate_server::repair::bootstrap::{End, Legacy};
+use quorate_server::repair::bootstrap::{End, RecoveredData};
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::file::sync_name;
 use quorate_server::system::clock::{Clock as _, SystemClock};
@@ -76,18 +76,18 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     let unusable = |error: &dyn std::fmt::Display| Failure::new(Exit::DataDirectory, error);
     let places = given.place.find()?;
     let folders = places.lock()?;
-    let legacy = Legacy::read(&folders).map_err(|error| unusable(&error))?;
-    files::refuse_old(&places, Some(Zxid(legacy.holdings().zxid)))?;
+    let recovered = RecoveredData::read(&folders).map_err(|error| unusable(&error))?;
+    files::refuse_old(&places, Some(Zxid(recovered.holdings().zxid)))?;
     // A snapshot file alone never had a log.
-    if let End::Damaged { why, .. } = &legacy.holdings().end
+    if let End::Damaged { why, .. } = &recovered.holdings().end
         && folders.identity().is_some()
     {
         bail!(DataDirectory: "nothing was exported, because writes would be missing: {why}; pass --log-dir if the log is \
             elsewhere, or export another server; to accept the loss, run `quorate recover` first");
     }
-    let last = legacy.last_change();
-    refuse_unstarted_member(&legacy, &folders, &places)?;
-    let state = legacy.into_zookeeper_state();
+    let last = recovered.last_change();
+    refuse_unstarted_member(&recovered, &folders, &places)?;
+    let state = recovered.into_zookeeper_state();
     let keys = state
         .kv()
         .filter(|store| !store.is_unused())
@@ -139,7 +139,7 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
 
 /// No zxid ranks a restored backup both above the servers that it replaces and below those that have continued from it.
 fn refuse_unstarted_member(
-    legacy: &Legacy,
+    recovered: &RecoveredData,
     folders: &Folders,
     places: &Places,
 ) -> Result<(), Failure> {
@@ -149,7 +149,7 @@ fn refuse_unstarted_member(
         None => places.server_id().is_some(),
     };
     if may_have_peers
-        && legacy
+        && recovered
             .is_unstarted_member(folders)
             .map_err(files::unusable)?
     {

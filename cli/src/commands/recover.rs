@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::value_parser;
 use quorate_protocol::Zxid;
 use quorate_server::repair::bootstrap::{
-    Holdings, LeftOut, Legacy, OnUndecodable, RenewError, Renewed,
+    Holdings, LeftOut, OnUndecodable, RecoveredData, RenewError, Renewed,
 };
 use quorate_server::storage::DataDir;
 use quorate_server::system::clock::{Clock as _, SystemClock};
@@ -109,7 +109,7 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     });
     let may_ask = !is_json && io::stdin().is_terminal();
     if given.dry_run || !(is_sure || may_ask) {
-        let (_, found) = summarize(Legacy::read_with(&places.lock()?, policy))?;
+        let (_, found) = summarize(RecoveredData::read_with(&places.lock()?, policy))?;
         show(&found, is_json)?;
         refuse_old(given, &places, &found.holdings)?;
         refuse_empty(&found.holdings)?;
@@ -123,8 +123,8 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     // Whoever has only looked until now must find folders, not make them.
     drop(places.lock()?);
     let mut data_dir = DataDir::open(&places.data, &places.log).map_err(files::unusable)?;
-    let (mut legacy, found) = summarize(Legacy::of_with(&data_dir, policy))?;
-    legacy.raise_zxid(Zxid(given.min_zxid.unwrap_or(0)));
+    let (mut recovered, found) = summarize(RecoveredData::of_with(&data_dir, policy))?;
+    recovered.raise_zxid(Zxid(given.min_zxid.unwrap_or(0)));
     let server = server(given, &places, &found.holdings)?;
     if !is_json {
         show(&found, false)?;
@@ -138,11 +138,11 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     let (clock, randomness) = (SystemClock::new(), SystemRandomness);
     let terms = places.terms(&clock, &randomness, server);
     if !given.keep_sessions {
-        legacy.end_sessions(clock.wall_ms(), false);
+        recovered.end_sessions(clock.wall_ms(), false);
     }
     // First: after a crash in between, ZooKeeper's files would otherwise replace the recovered data.
     files::ignore_zookeeper(&places)?;
-    let renewed = legacy.renew(&mut data_dir, &terms).map_err(refuse)?;
+    let renewed = recovered.renew(&mut data_dir, &terms).map_err(refuse)?;
     print::out(|out| match is_json {
         true => print_json(&found, Some(&renewed), out),
         false => {
@@ -154,16 +154,18 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     })
 }
 
-fn summarize(read: Result<(Legacy, LeftOut), RenewError>) -> Result<(Legacy, Found), Failure> {
-    let (legacy, left_out) = read.map_err(|error| match error {
+fn summarize(
+    read: Result<(RecoveredData, LeftOut), RenewError>,
+) -> Result<(RecoveredData, Found), Failure> {
+    let (recovered, left_out) = read.map_err(|error| match error {
         RenewError::Unreadable(_) => {
             failure!(DataDirectory: "{error}: use that release if there is one; otherwise pass \
             --undecodable stop or --undecodable skip, first with --dry-run to see what that loses")
         }
         _ => refuse(error),
     })?;
-    let holdings = legacy.holdings().clone();
-    Ok((legacy, Found { holdings, left_out }))
+    let holdings = recovered.holdings().clone();
+    Ok((recovered, Found { holdings, left_out }))
 }
 
 /// Whose the files are to be: whose they were, unless that is said. What the next start would refuse is

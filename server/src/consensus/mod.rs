@@ -3,9 +3,9 @@
 //! It queues writes for the log, in order, and requests read indexes. The replica responds once an entry is applied on the server
 //! that the client is connected to. A standalone server is an ensemble of one and runs the same code.
 
-mod backstop;
 mod embedding;
 mod ensemble_view;
+mod leader_check;
 mod service;
 mod start;
 #[cfg(test)]
@@ -21,7 +21,7 @@ use quorate_state::{Action, Command};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use self::backstop::Backstop;
+use self::leader_check::LeaderCheck;
 pub use self::start::Parts;
 use crate::health::{Health, Readiness};
 use crate::leadership::LeadershipManager;
@@ -80,7 +80,7 @@ pub struct Consensus {
     offers: Arc<crate::raft::offers::Offers>,
     network: network::Network,
     compaction_failed: watch::Receiver<Option<String>>,
-    backstop: Backstop,
+    leader_check: LeaderCheck,
     election_pause: Arc<ElectionPause>,
     tasks: Tasks,
 
@@ -210,7 +210,7 @@ impl Consensus {
                     let failure = self.raft.failure();
                     return failure.unwrap_or_else(|| "the Raft engine has stopped".to_owned());
                 },
-                violation = self.backstop.tripped() => return violation,
+                violation = self.leader_check.tripped() => return violation,
                 Ok(error) = compaction_failed.wait_for(Option::is_some) => {
                     return error.clone().unwrap_or_default();
                 }

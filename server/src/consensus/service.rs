@@ -142,7 +142,7 @@ impl Service for Consensus {
     }
 
     async fn append(&self, _from: u64, mut append: Append) -> Result<Appended, ServiceError> {
-        self.backstop.check_append(&append)?;
+        self.leader_check.check_append(&append)?;
         append.committed = self.affordable_commit(&append);
         let (term, entries) = (append.leader.term, append.entries.len() as u64);
         let request = translate::append_request(append)?;
@@ -232,7 +232,7 @@ impl Service for Consensus {
                 "the snapshot is newer than its leader".to_owned(),
             ));
         };
-        self.backstop.check_snapshot(leader, last)?;
+        self.leader_check.check_snapshot(leader, last)?;
         // Each attempt would cost the leader the whole file.
         if self.replica.is_out_of_memory() && self.offers.was_too_large(last.index) {
             tokio::time::sleep(SNAPSHOT_PAUSE).await;

@@ -8,7 +8,7 @@ use quorate_state::Rules;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use super::backstop::Backstop;
+use super::leader_check::LeaderCheck;
 use super::{Consensus, ConsensusError};
 use crate::config::placement::Placement;
 use crate::health::features::{Features, Versions};
@@ -289,7 +289,7 @@ impl Consensus {
             forwarders,
             newest_term,
             reads,
-            backstop: Backstop::new(Arc::clone(&log)),
+            leader_check: LeaderCheck::new(Arc::clone(&log)),
             log,
             snapshots: parts.snapshots,
             snapshot_room: Arc::new(Semaphore::new(1)),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use quorate_state::State;
 
-pub(crate) use self::backstop::{Allowance, Backstop};
+pub(crate) use self::backstop::{Allowance, MemoryGuard};
 pub use self::backstop::{LowMemory, MemoryClaim};
 use super::node::Node;
 use crate::config::Config;

@@ -11,7 +11,7 @@ use quorate_protocol::Zxid;
 use super::drain::Drain;
 use super::inside::Inside;
 use super::kv::KvShared;
-use super::memory::{Backstop, MemoryBudget};
+use super::memory::{MemoryBudget, MemoryGuard};
 use super::room::Others;
 use super::session_throttle::SessionThrottle;
 use super::slots::ConnectionSlots;
@@ -77,7 +77,7 @@ pub struct Node {
     pub limits_zxid: Arc<Mutex<Option<Zxid>>>,
     pub proposal_budget: Arc<ProposalBudget>,
     pub memory_budget: MemoryBudget,
-    pub backstop: Arc<Backstop>,
+    pub backstop: Arc<MemoryGuard>,
 }
 
 impl fmt::Debug for Node {

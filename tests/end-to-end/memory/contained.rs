@@ -15,7 +15,7 @@ use quorate_tests::server::quorate_binary;
 use quorate_tests::this_test::{assert_has, until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::probe::Probe;
+use super::probe::ServerPorts;
 use super::snapshots::snapshots_of;
 use super::*;
 use crate::ensemble::scene::wait_for_line;
@@ -104,7 +104,7 @@ impl Contained {
     }
 
     pub(super) fn take_locks(&self, id: u64) {
-        until(|| Probe::of(&self.ensemble, id).take_locks(&self.runtime));
+        until(|| ServerPorts::of(&self.ensemble, id).take_locks(&self.runtime));
     }
 
     /// Runs a command as the superuser, against server `id` and in its directory.

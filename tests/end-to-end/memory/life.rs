@@ -17,7 +17,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::contained::{
     Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, commit, hold_locks,
 };
-use super::probe::Probe;
+use super::probe::ServerPorts;
 use super::snapshots::overwrite_during_snapshots;
 use super::*;
 
@@ -511,7 +511,7 @@ struct Outages {
 }
 
 /// Takes locks on one server, whatever else happens there, until the life `is_over`.
-fn keep_probing(probe: &Probe, outages: &Mutex<Outages>, is_over: &AtomicBool) {
+fn keep_probing(probe: &ServerPorts, outages: &Mutex<Outages>, is_over: &AtomicBool) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -546,7 +546,7 @@ fn no_server_is_killed_and_locks_always_work() {
         ("quorate.archiveIntervalMs", "2000"),
     ];
     let scene = Contained::start(&[LIMIT_BYTES; 3], &settings);
-    let probes = [1, 2, 3].map(|id| Probe::of(&scene.ensemble, id));
+    let probes = [1, 2, 3].map(|id| ServerPorts::of(&scene.ensemble, id));
     let outages = Mutex::new(Outages {
         last_lock: Instant::now(),
         longest: Duration::ZERO,

@@ -8,12 +8,12 @@ use quorate_tests::client::{EPHEMERAL, PERSISTENT, SEQUENTIAL, create, delete, e
 use super::*;
 
 /// The ports of one server.
-pub(super) struct Probe {
+pub(super) struct ServerPorts {
     zookeeper: SocketAddr,
     etcd: String,
 }
 
-impl Probe {
+impl ServerPorts {
     pub(super) fn of(ensemble: &Ensemble, id: u64) -> Self {
         Self {
             zookeeper: ensemble.address(id),

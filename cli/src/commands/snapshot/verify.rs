@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_server::repair::bootstrap::{Holdings, Legacy, StoreSummary};
+use quorate_server::repair::bootstrap::{Holdings, RecoveredData, StoreSummary};
 use quorate_server::repair::offline::check::{Report, check};
 use serde::Serialize;
 
@@ -49,9 +49,9 @@ pub(super) fn run(given: &Verify) -> Result<Exit, Failure> {
     let archive = open(&given.file)?;
     let folders = archive.folders().map_err(files::unusable)?;
     let report = check(&folders).map_err(files::unusable)?;
-    let legacy = report.is_sound().then(|| Legacy::read(&folders));
-    let legacy = legacy.transpose().or_fail(Exit::DataDirectory)?;
-    let found = legacy.as_ref().map(Legacy::holdings);
+    let recovered = report.is_sound().then(|| RecoveredData::read(&folders));
+    let recovered = recovered.transpose().or_fail(Exit::DataDirectory)?;
+    let found = recovered.as_ref().map(RecoveredData::holdings);
     let backup = Backup {
         path: &given.file,
         manifest: archive.manifest(),

@@ -12,7 +12,7 @@ use crate::raft::disk_pressure::snapshot_bytes_max;
 use crate::raft::log_store::to_entry_id;
 use crate::raft::snapshot_io;
 use crate::repair::bootstrap as files;
-use crate::repair::bootstrap::{Legacy, RenewError};
+use crate::repair::bootstrap::{RecoveredData, RenewError};
 use crate::repair::offline::Folders;
 use crate::replica::outbox::OutOfService;
 use crate::storage::file::Disk;
@@ -54,13 +54,13 @@ impl Source {
     /// [`SaveError`]: an entry cannot be applied, or a file is damaged.
     pub fn without_history(self) -> Result<Self, SaveError> {
         let folders = self.folders()?;
-        let legacy = Legacy::read(&folders).map_err(|error| match error {
+        let recovered = RecoveredData::read(&folders).map_err(|error| match error {
             RenewError::Storage(error) => error,
             error => StorageError::damaged(folders.data(), 0, error.to_string()),
         })?;
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         Self::of_state(
-            &legacy.into_snapshot(),
+            &recovered.into_snapshot(),
             &folders,
             &disk,
             Path::new("/backup"),

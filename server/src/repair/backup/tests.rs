@@ -18,7 +18,7 @@ use super::save::SaveOptions;
 use super::schedule::Schedule;
 use super::*;
 use crate::raft::snapshot_io;
-use crate::repair::bootstrap::{Legacy, Terms, first_zxid};
+use crate::repair::bootstrap::{RecoveredData, Terms, first_zxid};
 use crate::repair::offline::Folders;
 use crate::repair::offline::check::{Start, check};
 use crate::repair::offline::maker::{BLANK, Maker, data, options, sound};
@@ -121,8 +121,8 @@ fn a_backup_of_a_running_server_has_all_that_it_has_written() {
 /// Checks what a restore would find.
 fn has_all(archive: &Archive, state: &State) {
     is_sound(&archive.folders().unwrap());
-    let legacy = Legacy::read(&archive.folders().unwrap()).unwrap();
-    let found = legacy.holdings();
+    let recovered = RecoveredData::read(&archive.folders().unwrap()).unwrap();
+    let found = recovered.holdings();
     assert_eq!(Zxid(found.zxid), state.last_zxid());
     assert_eq!(found.znodes, state.node_count());
     assert_eq!(found.ephemerals, state.ephemeral_count());

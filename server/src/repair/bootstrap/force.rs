@@ -3,7 +3,7 @@
 
 use quorate_etcd_files::is_data_dir;
 
-use super::renewal::{Legacy, RenewError, Terms};
+use super::renewal::{RecoveredData, RenewError, Terms};
 use crate::raft::snapshot_io::decode_membership;
 use crate::repair::bootstrap::etcd;
 use crate::repair::offline::Folders;
@@ -75,11 +75,11 @@ pub fn is_prepared(folders: &Folders) -> Result<bool, StorageError> {
 /// [`RenewError`].
 pub fn force_new_ensemble(dir: &mut DataDir, terms: &Terms<'_>) -> Result<bool, RenewError> {
     if dir.identity().is_some() {
-        let mut legacy = Legacy::of(dir)?;
-        let has_peers = legacy.members().nodes().nth(1).is_some();
+        let mut recovered = RecoveredData::of(dir)?;
+        let has_peers = recovered.members().nodes().nth(1).is_some();
         if has_peers {
-            legacy.end_sessions(terms.clock.wall_ms(), false);
-            legacy.renew(dir, terms)?;
+            recovered.end_sessions(terms.clock.wall_ms(), false);
+            recovered.renew(dir, terms)?;
         }
         return Ok(has_peers);
     }
@@ -90,12 +90,12 @@ pub fn force_new_ensemble(dir: &mut DataDir, terms: &Terms<'_>) -> Result<bool, 
     }
     let stopped = etcd::open_member(&data, &log)?;
     let state = stopped.load().map_err(|it| etcd::unreadable(&data, &it))?;
-    let mut legacy = Legacy::of_foreign(state, &data);
+    let mut recovered = RecoveredData::of_foreign(state, &data);
     if stopped.members().len() > 1 {
-        legacy.end_sessions(terms.clock.wall_ms(), false);
+        recovered.end_sessions(terms.clock.wall_ms(), false);
     }
     etcd::fence(&data)?;
-    legacy.move_to(dir, terms)?;
+    recovered.move_to(dir, terms)?;
     etcd::note_migrated(&data)?;
     Ok(true)
 }

@@ -32,7 +32,7 @@ pub use self::first_start::{BootstrapError, has_data, write_bootstrap_marker};
 pub use self::force::{force_new_ensemble, is_prepared};
 pub(crate) use self::renewal::begin_with;
 pub use self::renewal::{
-    End, Holdings, Legacy, MemberSummary, RenewError, Renewed, StoreSummary, Terms, renew,
+    End, Holdings, MemberSummary, RecoveredData, RenewError, Renewed, StoreSummary, Terms, renew,
 };
 pub use self::undecodable::{LeftOut, OnUndecodable};
 

@@ -2,13 +2,13 @@
 //!
 //! This is for operators who have permanently lost a quorum or have only one backup. All entries go
 //! into the new history, committed or not, because clients may have seen them acknowledged.
-//! Sessions and leases continue, unless the caller has [ended](Legacy::end_sessions) them. Anything
+//! Sessions and leases continue, unless the caller has [ended](RecoveredData::end_sessions) them. Anything
 //! that could mix the two histories is not carried over: the ensemble's id, its other members, and
 //! its zxids.
 
 mod export;
 mod holdings;
-mod legacy;
+mod recovered;
 mod successor;
 
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use quorate_protocol::Zxid;
 use quorate_state::State;
 
 pub use self::holdings::{End, Holdings, MemberSummary, StoreSummary};
-pub use self::legacy::Legacy;
+pub use self::recovered::RecoveredData;
 use self::successor::Successor;
 use super::used_zxids::first_unused;
 use crate::config::Member;
@@ -84,10 +84,10 @@ pub struct Renewed {
 ///
 /// [`RenewError`].
 pub fn renew(data_dir: &mut DataDir, terms: &Terms<'_>) -> Result<Renewed, RenewError> {
-    Legacy::of(data_dir)?.renew(data_dir, terms)
+    RecoveredData::of(data_dir)?.renew(data_dir, terms)
 }
 
-impl Legacy {
+impl RecoveredData {
     /// Creates the new ensemble in the directories that this data was read from.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ impl Legacy {
         Ok(successor.begin(data_dir, terms)?)
     }
 
-    /// Like [`Legacy::begin_in`], for data that has every write: the key-value store keeps its
+    /// Like [`RecoveredData::begin_in`], for data that has every write: the key-value store keeps its
     /// revisions and history.
     pub(crate) fn move_to(
         self,

@@ -15,7 +15,7 @@ use crate::repair::backup::Archive;
 use crate::repair::bootstrap as files;
 use crate::repair::bootstrap::ledger::LedgerDir;
 use crate::repair::bootstrap::used_zxids::first_after_backups;
-use crate::repair::bootstrap::{Holdings, Legacy, RenewError, Terms};
+use crate::repair::bootstrap::{Holdings, RecoveredData, RenewError, Terms};
 use crate::repair::history::{Past, Timeline};
 use crate::storage::data_dir::Continued;
 use crate::storage::{DataDir, Identity, StorageError};
@@ -91,7 +91,13 @@ pub fn restore(
             ..Continuation::default()
         },
     );
-    begin(Legacy::read(&folders)?, copied, data_dir, sessions, terms)
+    begin(
+        RecoveredData::read(&folders)?,
+        copied,
+        data_dir,
+        sessions,
+        terms,
+    )
 }
 
 /// How a new ensemble continues from a past moment.
@@ -122,9 +128,9 @@ pub fn restore_at(
     terms: &Terms<'_>,
 ) -> Result<Restored, RestoreError> {
     refuse_occupied(data_dir)?;
-    let legacy = Legacy::of_past(timeline, past);
+    let recovered = RecoveredData::of_past(timeline, past);
     begin(
-        legacy,
+        recovered,
         (timeline.continued, continuation),
         data_dir,
         sessions,
@@ -146,9 +152,9 @@ pub fn restore_etcd_snapshot(
     terms: &Terms<'_>,
 ) -> Result<Restored, RestoreError> {
     refuse_occupied(data_dir)?;
-    let legacy = Legacy::of_foreign(state, file);
+    let recovered = RecoveredData::of_foreign(state, file);
     let copied = (Continued::default(), continuation);
-    begin(legacy, copied, data_dir, sessions, terms)
+    begin(recovered, copied, data_dir, sessions, terms)
 }
 
 /// Like [`restore_etcd_snapshot`], but keeps the revisions, the history and all leases. This is safe only if nothing was written
@@ -163,10 +169,10 @@ pub fn migrate_etcd_snapshot(
     terms: &Terms<'_>,
 ) -> Result<Restored, RestoreError> {
     refuse_occupied(data_dir)?;
-    let legacy = Legacy::of_foreign(state, file);
-    let found = legacy.holdings().clone();
-    data_dir.set_origin(Some(legacy.backup_origin()));
-    let (identity, first_zxid) = fill(data_dir, |dir| Ok(legacy.move_to(dir, terms)?))?;
+    let recovered = RecoveredData::of_foreign(state, file);
+    let found = recovered.holdings().clone();
+    data_dir.set_origin(Some(recovered.backup_origin()));
+    let (identity, first_zxid) = fill(data_dir, |dir| Ok(recovered.move_to(dir, terms)?))?;
     Ok(Restored {
         identity,
         first_zxid,
@@ -175,7 +181,7 @@ pub fn migrate_etcd_snapshot(
 }
 
 fn begin(
-    mut legacy: Legacy,
+    mut recovered: RecoveredData,
     (continued, continuation): (Continued, Continuation),
     data_dir: &mut DataDir,
     sessions: Sessions,
@@ -186,16 +192,16 @@ fn begin(
     if behind_ms > CLOCK_SLACK_MS {
         return Err(RestoreError::Clock { behind_ms });
     }
-    let found = legacy.holdings().clone();
-    data_dir.set_origin(Some(legacy.backup_origin()));
-    legacy.raise_revision(continuation.revision_min);
+    let found = recovered.holdings().clone();
+    data_dir.set_origin(Some(recovered.backup_origin()));
+    recovered.raise_revision(continuation.revision_min);
     if sessions == Sessions::End {
-        legacy.end_sessions(terms.clock.wall_ms(), continuation.ends_all_leases);
+        recovered.end_sessions(terms.clock.wall_ms(), continuation.ends_all_leases);
     }
     let zxid_min = first_after_backups(&found.data_dir, terms.clock.wall_ms());
     let zxid_min = zxid_min.max(Zxid(continuation.zxid_min));
     let (identity, first_zxid) = fill(data_dir, |dir| {
-        Ok(legacy.begin_in(dir, continued, copied_ms, zxid_min, terms)?)
+        Ok(recovered.begin_in(dir, continued, copied_ms, zxid_min, terms)?)
     })?;
     Ok(Restored {
         identity,

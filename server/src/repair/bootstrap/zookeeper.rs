@@ -25,7 +25,7 @@ use quorate_zookeeper_files::{
 };
 
 use super::etcd::{self, EtcdData};
-use super::{Legacy, zookeeper_fence};
+use super::{RecoveredData, zookeeper_fence};
 use crate::config::Config;
 use crate::membership::bootstrap::contact::etcd_history::EtcdHistory;
 use crate::membership::bootstrap::contact::formation::zxid_after;
@@ -214,13 +214,13 @@ impl Resumed {
             }
         };
         // Damage is reported later, when the data is opened.
-        let Ok(legacy) = Legacy::read(own) else {
+        let Ok(recovered) = RecoveredData::read(own) else {
             return Ok(None);
         };
         // Timestamps decide only for data that an earlier release migrated. Log timestamps may come
         // from two machines' clocks, and copying changes file timestamps, so both must agree.
         let is_abandoned = !is_checked
-            && legacy.was_used_after(written_ms)
+            && recovered.was_used_after(written_ms)
             && last_modified(&folders.logs, is_file_of_log)
                 > last_modified(&subfolder(&folders.logs), |name| name.starts_with("log."));
         Ok(Some(if is_abandoned {
@@ -230,12 +230,12 @@ impl Resumed {
                  version-2 in dataLogDir, into version-2 of an empty directory, and run `quorate serve --data-dir` on the copy; when \
                  they are no longer needed, move those files away"
             ))
-        } else if !legacy.was_written() {
+        } else if !recovered.was_written() {
             Self::Newer { since, newest }
         } else {
             Self::Conflict(TakeoverError::BothWentOn {
                 zookeeper: newest,
-                own: Zxid(legacy.holdings().zxid),
+                own: Zxid(recovered.holdings().zxid),
                 data_dir: folders.data,
             })
         }))
@@ -261,7 +261,7 @@ pub(crate) struct WentOn {
 
 impl WentOn {
     /// Fails if clients have also written to this server's data since its export.
-    pub(crate) fn refuse_conflict(self, own: &Legacy) -> Result<(), TakeoverError> {
+    pub(crate) fn refuse_conflict(self, own: &RecoveredData) -> Result<(), TakeoverError> {
         match self.since.is_some_and(|since| own.newest_write() > since) {
             false => Ok(()),
             true => Err(TakeoverError::BothWentOn {
@@ -786,9 +786,9 @@ pub(crate) fn preview_return(
         return Ok(None);
     }
     if let Some(went_on) = went_on
-        && let Ok(legacy) = Legacy::read(own)
+        && let Ok(recovered) = RecoveredData::read(own)
     {
-        went_on.refuse_conflict(&legacy)?;
+        went_on.refuse_conflict(&recovered)?;
     }
     preview_files(&folders, config)
 }

@@ -17,7 +17,7 @@ use crate::membership::MemberRules;
 use crate::membership::bootstrap::contact::formation::FormationError;
 use crate::membership::server_lines::known_addresses;
 use crate::repair::backup::name::describe_unscheduled;
-use crate::repair::bootstrap::Legacy;
+use crate::repair::bootstrap::RecoveredData;
 use crate::repair::bootstrap::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::{HttpTls, ServerTls};
 use crate::storage::DataDir;
@@ -163,8 +163,8 @@ fn refused_lone_start(config: &Config) -> Option<FormationError> {
     if folders.is_joining().ok()? || folders.dir.check_server(config.server_id.into()).is_err() {
         return None;
     }
-    let legacy = Legacy::read(&folders).ok()?;
-    let members = legacy.members();
+    let recovered = RecoveredData::read(&folders).ok()?;
+    let members = recovered.members();
     let has_other_voters = members
         .voter_ids()
         .any(|id| id != u64::from(config.server_id));

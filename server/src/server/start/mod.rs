@@ -33,7 +33,7 @@ use crate::raft::timings::rollback_notice_within;
 use crate::repair::bootstrap::first_start::check_folders;
 use crate::repair::bootstrap::ledger::{LedgerDir, Stored};
 use crate::repair::bootstrap::zookeeper::{WentOn, ZookeeperData};
-use crate::repair::bootstrap::{Legacy, is_prepared, zookeeper};
+use crate::repair::bootstrap::{RecoveredData, is_prepared, zookeeper};
 use crate::repair::offline::Folders;
 use crate::server::environment::Environment;
 use crate::server::random;
@@ -250,7 +250,7 @@ impl Start {
     fn give_way(&self, went_on: WentOn) -> Result<(), StartError> {
         let mut dir = open_folders(&self.environment, &self.config)?;
         if went_on.since.is_some() {
-            went_on.refuse_conflict(&Legacy::of(&dir)?)?;
+            went_on.refuse_conflict(&RecoveredData::of(&dir)?)?;
         }
         let last_zxid = went_on.last_zxid;
         tracing::warn!(
@@ -458,8 +458,8 @@ pub(crate) fn leave_rolled_back(
 ) -> Result<(), StartError> {
     let mut dir = open_folders(environment, config)?;
     let has_own_writes = match started_at {
-        _ if real.is_of_other_ensemble => Legacy::of(&dir)?.was_written(),
-        Some(zxid) => Legacy::of(&dir)?.has_client_write_after(zxid),
+        _ if real.is_of_other_ensemble => RecoveredData::of(&dir)?.was_written(),
+        Some(zxid) => RecoveredData::of(&dir)?.has_client_write_after(zxid),
         None => false,
     };
     if has_own_writes {
@@ -501,11 +501,12 @@ pub(crate) fn set_aside_unused(
     let mut dir = open_folders(environment, config)?;
     // Includes the last entries: they may have been acknowledged without being known as committed
     // here.
-    let legacy = Legacy::of(&dir)?;
+    let recovered = RecoveredData::of(&dir)?;
     // What the ensemble began with is kept elsewhere, unless a command chose these data.
     let continued = dir.continued();
-    let is_origin_kept = legacy.is_unused() || continued.is_of_zookeeper() || continued.is_fork();
-    if is_origin_kept && !legacy.was_written() {
+    let is_origin_kept =
+        recovered.is_unused() || continued.is_of_zookeeper() || continued.is_fork();
+    if is_origin_kept && !recovered.was_written() {
         dir.set_aside(environment.clock.wall_ms())?;
     }
     Ok(())

@@ -82,7 +82,7 @@ impl Allowance {
 
 /// The [`Headroom`] of the last measurement, less what was admitted since.
 #[derive(Debug)]
-pub struct Backstop {
+pub struct MemoryGuard {
     data: AtomicI64,
     clients: AtomicI64,
     watches: AtomicI64,
@@ -97,7 +97,7 @@ pub struct Backstop {
     pub(crate) rejected: AtomicU64,
 }
 
-impl Default for Backstop {
+impl Default for MemoryGuard {
     fn default() -> Self {
         Self {
             data: i64::MAX.into(),
@@ -115,7 +115,7 @@ impl Default for Backstop {
     }
 }
 
-impl Backstop {
+impl MemoryGuard {
     pub(crate) fn claim(&self, claim: MemoryClaim) -> Result<(), LowMemory> {
         let fits = match claim {
             MemoryClaim::Data(bytes) => bytes == 0 || take(&self.data, bytes),
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn a_burst_between_two_measurements_gets_no_more_than_the_headroom() {
-        let backstop = Backstop::default();
+        let backstop = MemoryGuard::default();
         assert_eq!(backstop.claim(MemoryClaim::Data(1 << 40)), Ok(()));
         assert_eq!(backstop.data_headroom(), None);
         backstop.set(
@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn the_lowest_headroom_that_a_peer_can_report_does_not_overflow() {
-        let backstop = Backstop::default();
+        let backstop = MemoryGuard::default();
         let headroom = Headroom {
             changes: i64::MIN,
             ..Headroom::UNLIMITED
@@ -376,8 +376,8 @@ mod tests {
     }
 
     /// Growth is refused, and `left` bytes remain, of which the last megabyte is rationed.
-    fn full(left: i64) -> Backstop {
-        let backstop = Backstop::default();
+    fn full(left: i64) -> MemoryGuard {
+        let backstop = MemoryGuard::default();
         backstop.set(
             Headroom {
                 data: -1,
@@ -393,7 +393,7 @@ mod tests {
     }
 
     /// Returns how many of 100,000 writes of 200 bytes pass.
-    fn flood(backstop: &Backstop, allowance: &Allowance) -> usize {
+    fn flood(backstop: &MemoryGuard, allowance: &Allowance) -> usize {
         let write = || backstop.claim_growth(200, allowance, || Purpose::Coordination);
         (0..100_000).take_while(|_| write().is_ok()).count()
     }

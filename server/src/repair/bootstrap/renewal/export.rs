@@ -8,7 +8,7 @@
 use quorate_protocol::Zxid;
 use quorate_state::State;
 
-use super::Legacy;
+use super::RecoveredData;
 use crate::membership::bootstrap::rules::origin::{Kind, Origin};
 use crate::repair::bootstrap::used_zxids::ZXIDS_LEFT_OUT;
 use crate::repair::bootstrap::{first_zxid, is_prepared};
@@ -42,7 +42,7 @@ pub(super) fn rank(entries: &[LogEntry], last: EntryId) -> u64 {
     term.saturating_mul(2)
 }
 
-impl Legacy {
+impl RecoveredData {
     /// The contents, with a zxid that lets ZooKeeper elect a server that has all acknowledged writes.
     pub fn into_zookeeper_state(self) -> State {
         let ranked = self.ranked_zxid();

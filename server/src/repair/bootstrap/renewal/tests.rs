@@ -69,8 +69,8 @@ fn renew_on(disk: &MemoryDisk, terms: &Terms<'_>) -> Result<Renewed, RenewError>
     renew(&mut folders, terms)
 }
 
-fn look(disk: &MemoryDisk) -> Legacy {
-    Legacy::of(&open(disk)).unwrap()
+fn look(disk: &MemoryDisk) -> RecoveredData {
+    RecoveredData::of(&open(disk)).unwrap()
 }
 
 /// The result of a start, which has to succeed.
@@ -111,8 +111,8 @@ fn renewed_has_all(image: &BTreeMap<PathBuf, Vec<u8>>, terms: &Terms<'_>, after:
 fn all_that_a_server_had_begins_a_new_ensemble_of_it_alone() {
     let disk = sound().close();
     let old = disk.image();
-    let legacy = look(&disk);
-    let found = legacy.holdings();
+    let recovered = look(&disk);
+    let found = recovered.holdings();
     assert_eq!((found.server, found.cluster), (1, 7));
     assert_eq!((found.sessions, found.ephemerals), (1, 10));
     assert_eq!(found.end, End::Whole);
@@ -280,13 +280,13 @@ fn recovery_stops_before_an_undecodable_entry_or_skips_it_only_on_request() {
         assert!(matches!(refused, RenewError::Unreadable(_)), "{refused}");
 
         let mut data_dir = open(&disk);
-        let (legacy, left_out) = Legacy::of_with(&data_dir, Some(policy)).unwrap();
+        let (recovered, left_out) = RecoveredData::of_with(&data_dir, Some(policy)).unwrap();
         assert_eq!(left_out.undecodable, [zxid]);
         assert_eq!(
             (left_out.later_entries, left_out.later_writes),
             (later, later)
         );
-        legacy.renew(&mut data_dir, &terms()).unwrap();
+        recovered.renew(&mut data_dir, &terms()).unwrap();
         drop(data_dir);
         let (state, _) = start(&disk);
         has_all(&state, 20);
@@ -484,13 +484,13 @@ fn given_back(disk: &MemoryDisk) -> Zxid {
 fn a_recovery_outranks_the_old_ensemble_whose_zxids_are_ahead_of_the_clock() {
     let mut maker = sound();
     maker.add(1_000, BLANK, Bytes::new());
-    let mut legacy = look(&maker.close());
+    let mut recovered = look(&maker.close());
     let wall_ms = terms().clock.wall_ms();
-    assert_eq!(legacy.first_above_exports(wall_ms), Zxid::ZERO);
-    legacy.last_change = Zxid(1 << 53);
-    legacy.raise_zxid(legacy.last_change);
-    let first = legacy.first_above_exports(wall_ms);
-    assert!(first > legacy.into_zookeeper_state().last_zxid());
+    assert_eq!(recovered.first_above_exports(wall_ms), Zxid::ZERO);
+    recovered.last_change = Zxid(1 << 53);
+    recovered.raise_zxid(recovered.last_change);
+    let first = recovered.first_above_exports(wall_ms);
+    assert!(first > recovered.into_zookeeper_state().last_zxid());
 }
 
 #[test]

@@ -13,12 +13,12 @@ use crate::raft::ADVICE;
 use crate::storage::log::{Log, LogState};
 
 #[derive(Debug)]
-pub(super) struct Backstop {
+pub(super) struct LeaderCheck {
     log: Arc<Log>,
     violation: watch::Sender<Option<String>>,
 }
 
-impl Backstop {
+impl LeaderCheck {
     pub(super) fn new(log: Arc<Log>) -> Self {
         let violation = watch::Sender::new(None);
         Self { log, violation }

@@ -24,7 +24,7 @@ use crate::storage::{DataDir, Identity, StorageError};
 
 /// The contents of a data directory, to make a new ensemble from.
 #[derive(Debug)]
-pub struct Legacy {
+pub struct RecoveredData {
     pub(super) identity: Identity,
     holdings: Holdings,
     pub(super) state: State,
@@ -47,12 +47,12 @@ pub struct Legacy {
     pub(super) damage: Option<StorageError>,
 }
 
-impl Legacy {
+impl RecoveredData {
     /// Reads a directory that is already locked.
     ///
     /// # Errors
     ///
-    /// As [`Legacy::read`].
+    /// As [`RecoveredData::read`].
     pub fn of(data_dir: &DataDir) -> Result<Self, RenewError> {
         Self::read(&Folders::of(data_dir)?)
     }
@@ -66,11 +66,11 @@ impl Legacy {
         Ok(Self::read_with(folders, None)?.0)
     }
 
-    /// Like [`Legacy::of`], with a policy for log entries that cannot be decoded.
+    /// Like [`RecoveredData::of`], with a policy for log entries that cannot be decoded.
     ///
     /// # Errors
     ///
-    /// As [`Legacy::read`].
+    /// As [`RecoveredData::read`].
     pub fn of_with(
         data_dir: &DataDir,
         policy: Option<OnUndecodable>,
@@ -78,11 +78,11 @@ impl Legacy {
         Self::read_with(&Folders::of(data_dir)?, policy)
     }
 
-    /// Like [`Legacy::read`], with a policy for log entries that cannot be decoded. Without one, such an entry is an error.
+    /// Like [`RecoveredData::read`], with a policy for log entries that cannot be decoded. Without one, such an entry is an error.
     ///
     /// # Errors
     ///
-    /// As [`Legacy::read`].
+    /// As [`RecoveredData::read`].
     pub fn read_with(
         folders: &Folders,
         policy: Option<OnUndecodable>,
@@ -172,7 +172,7 @@ impl Legacy {
             ..Holdings::of(folders.data(), identity, &members, &state)
         };
         let last = taken.last().map(|entry| entry.id).or(applied);
-        let legacy = Self {
+        let recovered = Self {
             identity,
             holdings,
             state,
@@ -187,15 +187,15 @@ impl Legacy {
             has_commands,
             damage,
         };
-        Ok((legacy, undecodable.unwrap_or_default()))
+        Ok((recovered, undecodable.unwrap_or_default()))
     }
 
     /// A past state.
     pub(crate) fn of_past(timeline: &Timeline, past: Past) -> Self {
-        let mut legacy =
+        let mut recovered =
             Self::without_log(past.state, &timeline.place, timeline.identity, past.members);
-        legacy.holdings.written_ms = past.time_ms;
-        legacy
+        recovered.holdings.written_ms = past.time_ms;
+        recovered
     }
 
     /// A state that was loaded from another program's file at `place`.
