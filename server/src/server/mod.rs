@@ -38,7 +38,6 @@ use crate::replica::outbox::OutOfService;
 use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{HttpTls, ServerTls, TlsError};
-use crate::server::start;
 use crate::serving::drain::Drain;
 use crate::serving::inside::Inside;
 use crate::serving::kv::KvShared;

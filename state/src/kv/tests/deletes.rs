@@ -95,7 +95,7 @@ fn a_write_that_no_client_awaits_has_the_same_effect_and_lists_no_keys() {
         (1, 1)
     );
     assert_eq!(
-        listed(unawaited.apply_unawaited(Zxid(3), command.into()).reply),
+        listed(unawaited.apply_unawaited(Zxid(3), command).reply),
         (0, 0)
     );
     assert_eq!(stored(&unawaited), stored(&awaited));
@@ -121,7 +121,7 @@ fn the_estimate_of_a_delete_grows_with_its_keys() {
             rules: Rules::default(),
             action: Action::Kv(Command::of_server(request)),
         };
-        state.steps_to_apply(&command.into(), 200).is_some()
+        state.steps_to_apply(&command, 200).is_some()
     };
     let nested = Op::Txn(Txn {
         failure: vec![delete(keys("b", "c"))],
