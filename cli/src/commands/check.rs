@@ -204,7 +204,7 @@ fn check_configuration(
             configuration.warnings.extend(user.hidden_paths(&place.dir));
         }
     }
-    let full = config.filter(|_| configuration.error.is_none());
+    let config = config.filter(|_| configuration.error.is_none());
     let files = config.as_ref().map(check_files);
     let (files, unchecked) = match files.transpose()? {
         None => (None, None),

@@ -105,10 +105,7 @@ pub(crate) fn head(visit: &Visit) -> Markup {
 
 pub(crate) async fn all(visit: &Visit) -> Shown {
     let server = serving(visit)?;
-    let handovers = server
-        .metrics
-        .lock_directories
-        .handovers(server.clock.wall_ms());
+    let handovers = server.locks().handovers(server.clock.wall_ms());
     let handovers: BTreeMap<_, _> = handovers
         .into_iter()
         .map(|(directory, count)| (lock_of_queue(&server, &directory), count))

@@ -61,7 +61,6 @@ pub struct Transfer(Arc<AtomicUsize>);
 
 impl Peer {
     /// Returns true if the connection uses TLS.
-    #[doc(hidden)]
     pub fn is_encrypted(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_encrypted())
     }

@@ -12,7 +12,7 @@ use crate::admin::four_letter::Word;
 
 /// The longest first frame. What it has to say fits 45 bytes; a password may be of any length, which
 /// it does not have to be kept for. Strangers may hold this much of the memory each.
-pub const HANDSHAKE_BYTES_MAX: usize = 4096;
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Greeting {

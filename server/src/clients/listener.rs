@@ -23,7 +23,7 @@ use crate::system::random::Randomness;
 use crate::system::tasks::on_this_host;
 
 /// The port clients connect to.
-pub struct ClientPort {
+pub(crate) struct ClientPort {
     shared: Arc<Shared>,
     connection_numbers: AtomicU64,
     ends: Arc<LogLimit>,

@@ -36,7 +36,7 @@ pub fn bind(network: &dyn Network, config: &Config, address: SocketAddr) -> io::
 
 /// The sockets that clients connect to: without TLS, with it, or both.
 #[derive(Debug)]
-pub struct ClientSockets {
+pub(crate) struct ClientSockets {
     plain: Option<Listener>,
     secure: Option<Listener>,
     credentials: Option<Arc<Credentials>>,
@@ -91,7 +91,7 @@ impl ClientSockets {
     /// # Errors
     ///
     /// The operating system's.
-    pub fn address(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
         match self.plain.as_ref().or(self.secure.as_ref()) {
             Some(listener) => listener.local_addr(),
             None => Err(io::ErrorKind::NotConnected.into()),
@@ -99,7 +99,7 @@ impl ClientSockets {
     }
 
     /// Where clients connect that speak TLS, if they have a port of their own.
-    pub fn secure_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn secure_address(&self) -> Option<SocketAddr> {
         self.secure.as_ref()?.local_addr().ok()
     }
 

@@ -31,7 +31,7 @@ use crate::system::tasks::{self, on_this_host};
 const READ_BYTES: usize = 256;
 
 /// The task that answers. Dropping this ends it, and with it the sockets.
-pub struct StartupPort {
+pub(crate) struct StartupPort {
     task: Option<JoinHandle<Handover>>,
     stop: CancellationToken,
     _stop_with_us: DropGuard,
@@ -44,7 +44,7 @@ impl fmt::Debug for StartupPort {
 }
 
 /// What the real client port goes on with.
-pub struct Handover {
+pub(crate) struct Handover {
     pub(super) sockets: ClientSockets,
     /// Who has not said yet what it wants.
     pub(super) undecided: Vec<NewConnection>,
@@ -91,14 +91,14 @@ impl StartupPort {
 
     /// Ends the task, which from now on decides about nobody; resolves to what it has. Whoever
     /// connects meanwhile waits in the sockets' queues. `None` if that was done before.
-    pub fn hand_over(&mut self) -> impl Future<Output = Option<Handover>> + Send + use<> {
+    pub(crate) fn hand_over(&mut self) -> impl Future<Output = Option<Handover>> + Send + use<> {
         self.stop.cancel();
         let task = self.task.take();
         async move { task?.await.ok() }
     }
 
     /// Closes the port, for a start that has failed: the next may want the same one.
-    pub async fn close(&mut self) {
+    pub(crate) async fn close(&mut self) {
         if let Some(handover) = self.hand_over().await {
             drop((handover.sockets, handover.undecided));
             handover.answers.close();

@@ -124,7 +124,6 @@ impl EtcdSettings {
 }
 
 /// A Unix socket that the etcd API listens on.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EtcdSocket {

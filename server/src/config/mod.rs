@@ -46,36 +46,33 @@ mod tls;
 mod value;
 mod words;
 
-pub use self::admin::AdminSettings;
+pub(crate) use self::admin::AdminSettings;
 pub use self::admin::DEFAULT_ADMIN_PORT;
-pub use self::authentication::{AuditConfig, AuthenticationConfig, DigestAlgorithm};
+pub(crate) use self::authentication::{AuditConfig, AuthenticationConfig, DigestAlgorithm};
 pub use self::error::{ConfigError, ConfigWarning, Note, Place};
-pub use self::etcd::EtcdListener;
-#[doc(hidden)]
-pub use self::etcd::EtcdSocket;
-pub use self::etcd::{EtcdSettings, ListenAddress};
-#[doc(hidden)]
+pub use self::etcd::EtcdSettings;
+pub(crate) use self::etcd::ListenAddress;
 pub use self::flags::Flag;
-pub use self::https::MetricsHttps;
-pub use self::member::{ClientAddress, Member, PeerAddress, Role};
-pub use self::monitoring::MonitoringConfig;
+pub(crate) use self::https::MetricsHttps;
+pub(crate) use self::member::{ClientAddress, PeerAddress};
+pub use self::member::{Member, Role};
+pub(crate) use self::monitoring::MonitoringConfig;
 pub use self::secret::Secret;
 pub use self::settings::{Config, FullConfig};
-pub use self::throttling::{SessionRate, ThrottlingConfig};
+pub(crate) use self::throttling::{SessionRate, ThrottlingConfig};
 #[cfg(feature = "tls")]
-pub use self::tls::HttpPort;
-pub use self::tls::{ClientAuth, Store, TlsPort};
-pub use self::tls::{TlsPortSettings, TlsSetup};
+pub(crate) use self::tls::HttpPort;
+pub(crate) use self::tls::TlsPort;
+pub use self::tls::TlsPortSettings;
+pub(crate) use self::tls::TlsSetup;
+pub use self::tls::{ClientAuth, Store};
 pub use self::words::FourLetterWords;
 
 /// The data directory of a server without a `zoo.cfg`, relative to the working directory.
-pub const DEFAULT_DATA_DIR: &str = "quorate-data";
+pub(crate) const DEFAULT_DATA_DIR: &str = "quorate-data";
 
 /// ZooKeeper's conventional client port.
-pub const DEFAULT_CLIENT_PORT: u16 = 2181;
-
-/// ZooKeeper's `jute.maxbuffer`, 0xfffff.
-pub const DEFAULT_FRAME_BYTES_MAX: u32 = 1_048_575;
+pub(crate) const DEFAULT_CLIENT_PORT: u16 = 2181;
 
 /// A setting from a flag or an environment variable.
 pub struct Override {

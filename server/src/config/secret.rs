@@ -12,7 +12,7 @@ impl Secret {
     }
 
     /// The text itself. Not for messages.
-    pub fn expose(&self) -> &str {
+    pub(crate) fn expose(&self) -> &str {
         &self.0
     }
 }

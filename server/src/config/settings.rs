@@ -287,7 +287,7 @@ impl Config {
     }
 
     /// Returns this server's own `server.N` line.
-    pub fn this_member(&self) -> Option<&Member> {
+    pub(crate) fn this_member(&self) -> Option<&Member> {
         self.members
             .iter()
             .find(|member| member.id == self.server_id)

@@ -23,7 +23,7 @@ impl FourLetterWords {
     }
 
     /// Whether `word` may be executed.
-    pub fn allows(&self, word: &str) -> bool {
+    pub(crate) fn allows(&self, word: &str) -> bool {
         match self {
             Self::All => true,
             Self::Only(words) => words.contains(word),

@@ -151,7 +151,7 @@ impl Consensus {
 
     /// Has the waiter answered once a majority has confirmed a read index that is requested from
     /// now on.
-    pub fn request_read_index(&self, waiter: ReadIndexWaiter) {
+    pub(crate) fn request_read_index(&self, waiter: ReadIndexWaiter) {
         self.reads.queue.push(waiter);
     }
 

@@ -762,7 +762,7 @@ async fn a_leader_does_not_append_a_forwarded_command_that_it_cannot_decode() {
             .map(Server::consensus)
             .find(|one| one.raft.leads());
         if let Some(leader) = leader {
-            let intact = leader.author.own_command(marker.clone().into()).unwrap();
+            let intact = leader.author.own_command(marker.clone()).unwrap();
             let mut stream = leader.open_forwarded(2, leader.term());
             let truncated = &intact[..intact.len() - 1];
             assert!(stream.take(vec![truncated.into()]).await.is_err());

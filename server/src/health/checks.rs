@@ -16,7 +16,7 @@ pub(crate) const FULL: &str = "the log disk is full";
 
 /// What is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub(crate) enum Question {
     /// Whether to let it run.
     Alive,
     /// Whether to send clients to it.
@@ -42,7 +42,7 @@ pub struct Report(pub Vec<Check>);
 
 /// What is known of a server at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub(crate) struct Facts {
     /// How long the disk has been busy with one write.
     pub writing_for: Option<Duration>,
     /// How long the Raft library has not answered.
@@ -64,7 +64,7 @@ pub struct Facts {
 
 impl Report {
     /// Of a server that has none of the parts yet, or no longer.
-    pub fn without_services(question: Question, why: &str) -> Self {
+    pub(crate) fn without_services(question: Question, why: &str) -> Self {
         let problem = match question {
             Question::Alive => None,
             Question::Ready | Question::Voting | Question::RolledOut => Some(why.to_owned()),
@@ -75,14 +75,14 @@ impl Report {
         }])
     }
 
-    pub fn is_good(&self) -> bool {
+    pub(crate) fn is_good(&self) -> bool {
         self.0.iter().all(|check| check.problem.is_none())
     }
 }
 
 impl Facts {
     /// The answer to `question`.
-    pub fn judge(&self, question: Question) -> Report {
+    pub(crate) fn judge(&self, question: Question) -> Report {
         let (disk_limit, library_limit) = match question {
             Question::Alive => (DISK_LOST, LIBRARY_LOST),
             Question::Ready | Question::Voting | Question::RolledOut => (DISK_SLOW, Duration::ZERO),

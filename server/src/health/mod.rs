@@ -35,7 +35,8 @@ use parking_lot::Mutex;
 
 use self::board::Board;
 pub(crate) use self::checks::FULL;
-pub use self::checks::{Check, Facts, Question, Report};
+pub use self::checks::{Check, Report};
+pub(crate) use self::checks::{Facts, Question};
 pub(crate) use self::readiness::Readiness;
 use crate::config::placement::Placement;
 use crate::membership::Cluster;

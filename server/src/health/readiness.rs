@@ -194,7 +194,7 @@ impl Readiness {
 
     /// Whether this server has been without a majority for too long, and not just because it has
     /// only started.
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         let up_ms = u128::from(self.reads.leader.clock.monotonic_ms());
         up_ms >= self.contact.isolation_limit.as_millis() && !self.has_quorum()
     }

@@ -25,7 +25,7 @@ use crate::system::clock::Clock;
 
 /// A leader's knowledge of its followers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Followers {
+pub(crate) struct Followers {
     /// Reachable servers, without the leader.
     pub connected: usize,
     /// Of those, voters that have caught up.

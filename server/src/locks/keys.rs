@@ -22,7 +22,7 @@ pub const KUBERNETES_LEASES: &str = "/registry/leases/";
 const HEARTBEATS: [&str; 2] = ["kube-node-lease/", "kube-system/apiserver-"];
 
 /// Splits a key that may be queued for a lock of etcd's `concurrency` package into the lock's name and a lease id.
-pub fn name_and_lease(key: &[u8]) -> Option<(&str, i64)> {
+pub(crate) fn name_and_lease(key: &[u8]) -> Option<(&str, i64)> {
     let (name, lease) = str::from_utf8(key).ok()?.rsplit_once('/')?;
     Some((name, i64::from_str_radix(lease, 16).ok()?))
 }

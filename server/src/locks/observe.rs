@@ -239,13 +239,6 @@ impl Step {
         Self::of_facts(actor, now, facts)
     }
 
-    /// Describes the events of `store` after the revision `before`, without a limit.
-    pub(crate) fn of_events(store: &Store, before: i64, now: Moment) -> Option<Self> {
-        let mut facts = Vec::new();
-        add_events(store, before, now.time_ms, usize::MAX, &mut facts);
-        Self::of_facts(Actor::Server, now, facts)
-    }
-
     fn of_facts(actor: Actor, now: Moment, facts: Vec<Fact>) -> Option<Self> {
         (!facts.is_empty()).then_some(Self {
             time_ms: now.time_ms,
@@ -279,13 +272,6 @@ impl Step {
             return Self::too_large();
         }
         facts.extend(records.iter().filter_map(|lock| record_at(lock, state)));
-        Self::complete(facts)
-    }
-
-    /// Like [`Step::of_state`] for a state without znodes, and without a limit.
-    pub(crate) fn of_store(store: &Store) -> Self {
-        let mut facts = Vec::new();
-        add_keys(store, usize::MAX, &mut facts);
         Self::complete(facts)
     }
 

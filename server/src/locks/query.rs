@@ -76,7 +76,7 @@ impl HistoryQuery {
     }
 
     /// Returns true if `tenure` overlaps the time range. One whose end is unknown counts as ending when it began.
-    pub fn overlaps(&self, tenure: &Tenure) -> bool {
+    pub(crate) fn overlaps(&self, tenure: &Tenure) -> bool {
         let end_ms = match tenure.cause {
             None => i64::MAX,
             Some(_) => tenure.until_ms.unwrap_or(tenure.since_ms),

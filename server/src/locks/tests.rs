@@ -1,2 +1,3 @@
+mod contention;
 mod history;
 mod layouts;

@@ -5,11 +5,11 @@
 
 pub(crate) mod applied;
 pub mod bootstrap;
-pub mod change;
-pub mod client_reconfig;
+pub(crate) mod change;
+pub(crate) mod client_reconfig;
 mod from_server_lines;
 mod lines_file;
-pub mod peer_admission;
+pub(crate) mod peer_admission;
 pub mod plan;
 mod reconciler;
 pub(crate) mod record;
@@ -18,7 +18,7 @@ mod removal;
 pub(crate) mod roster;
 pub(crate) mod rules;
 pub(crate) mod seats;
-pub mod server_lines;
+pub(crate) mod server_lines;
 pub mod status;
 
 use std::collections::BTreeMap;
@@ -279,7 +279,7 @@ impl Cluster {
     }
 
     /// Returns true if this server is new to its ensemble, and waits until the members list it.
-    pub fn awaits_listing(&self) -> bool {
+    pub(crate) fn awaits_listing(&self) -> bool {
         let waits = |since: Instant| since.elapsed() >= LISTED_WITHIN;
         self.unlisted_since.is_some_and(waits) && !self.has_members()
     }

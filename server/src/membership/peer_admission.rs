@@ -22,9 +22,7 @@ use crate::membership::bootstrap::contact::evidence::addresses;
 use crate::membership::bootstrap::contact::exchange::Exchange;
 use crate::membership::bootstrap::contact::formation::TWO_ENSEMBLES;
 use crate::membership::bootstrap::rules::encounter::{Contact, Party, Verdict, judge};
-use crate::peers::wire::{
-    Founding, History, ServerStatus, Standing, StatusAsked, ZookeeperHistory,
-};
+use crate::peers::wire::{History, ServerStatus, Standing, StatusAsked, ZookeeperHistory};
 use crate::peers::{PeerIdentity, PeerPolicy, Refusal, RefusalCode, StatusExtension};
 use crate::raft::types::Membership;
 use crate::storage::Identity;
@@ -34,7 +32,7 @@ use crate::storage::data_dir::Continued;
 const CALLERS_MAX: usize = 64;
 
 /// The consensus state that admission depends on. No method blocks.
-pub trait EnsembleView: fmt::Debug + Send + Sync {
+pub(crate) trait EnsembleView: fmt::Debug + Send + Sync {
     fn standing(&self) -> Standing;
 
     /// The incarnation that the ensemble has agreed on for `server`.
@@ -94,7 +92,7 @@ pub trait EnsembleView: fmt::Debug + Send + Sync {
 
 /// The [`PeerPolicy`] of this server.
 #[derive(Debug)]
-pub struct PeerAdmission {
+pub(crate) struct PeerAdmission {
     server: u64,
     run: u32,
     /// The `server.N` lines of this server's configuration.
@@ -108,8 +106,6 @@ pub struct PeerAdmission {
     identity: RwLock<Option<Identity>>,
     /// The standing to report until the view is set.
     standing: RwLock<Standing>,
-    /// The ensemble whose bootstrap this server supports or has completed.
-    founding: RwLock<Option<Founding>>,
     /// When each server last connected, by its ensemble and id.
     callers: Mutex<BTreeMap<(u64, u64), Instant>>,
     other_ensemble: Notify,
@@ -118,7 +114,7 @@ pub struct PeerAdmission {
 
 impl PeerAdmission {
     /// Creates the policy. `found` is the identity in the data directory.
-    pub fn new(server: u64, run: u32, lines: &ServerLines, found: Option<Identity>) -> Self {
+    pub(crate) fn new(server: u64, run: u32, lines: &ServerLines, found: Option<Identity>) -> Self {
         let standing = match found {
             Some(_) => Standing::Unsettled,
             None => Standing::New,
@@ -137,7 +133,6 @@ impl PeerAdmission {
             )),
             standing: RwLock::new(standing),
             identity: RwLock::new(None),
-            founding: RwLock::new(None),
             callers: Mutex::default(),
             other_ensemble: Notify::new(),
             view: OnceLock::new(),
@@ -156,7 +151,7 @@ impl PeerAdmission {
 
     /// Adds the summary of the ZooKeeper or etcd data that this server found.
     #[must_use]
-    pub fn with_zookeeper(self, zookeeper: Option<ZookeeperHistory>) -> Self {
+    pub(crate) fn with_zookeeper(self, zookeeper: Option<ZookeeperHistory>) -> Self {
         Self { zookeeper, ..self }
     }
 
@@ -172,34 +167,20 @@ impl PeerAdmission {
         };
     }
 
-    /// Reports this server as new, because its log has turned out to be empty.
-    pub fn set_new(&self) {
-        *self.standing.write() = Standing::New;
-    }
-
-    /// The ensemble that this server would bootstrap.
-    pub fn founding(&self) -> Option<Founding> {
-        self.founding.read().clone()
-    }
-
-    pub fn set_founding(&self, founding: Founding) {
-        *self.founding.write() = Some(founding);
-    }
-
     /// Sets the identity that this server presents to peers from now on.
-    pub fn set_identity(&self, identity: Identity) {
+    pub(crate) fn set_identity(&self, identity: Identity) {
         *self.identity.write() = Some(identity);
     }
 
     /// Makes the consensus state available for admission decisions.
-    pub fn set_view(&self, view: Weak<dyn EnsembleView>) {
+    pub(crate) fn set_view(&self, view: Weak<dyn EnsembleView>) {
         if self.view.set(view).is_err() {
             tracing::error!("peer admission was given two views; report this bug");
         }
     }
 
     /// Returns the last server with data that has connected within `span`.
-    pub fn connected_within(&self, span: Duration) -> Option<u64> {
+    pub(crate) fn connected_within(&self, span: Duration) -> Option<u64> {
         let empty = Party {
             is_undecided: true,
             ..Party::default()
@@ -409,7 +390,7 @@ impl PeerPolicy for PeerAdmission {
             draining: view.as_ref().is_some_and(|view| view.is_draining()),
             full: view.as_ref().is_some_and(|view| view.is_full()),
             history: view.filter(|_| has_data).map(|view| view.history()),
-            founding: self.founding().filter(|_| !has_data),
+            founding: None,
             // The peer port fills this in.
             time_ms: None,
         }

@@ -40,7 +40,7 @@ impl From<request::Reconfig> for ReconfigRequest {
 
 impl ReconfigRequest {
     /// Converts a request that a peer forwarded. Also returns its client and its timeout.
-    pub fn from_wire(asked: wire::Reconfig) -> (Self, Requester, Duration) {
+    pub(crate) fn from_wire(asked: wire::Reconfig) -> (Self, Requester, Duration) {
         let request = Self {
             joining: asked.joining,
             leaving: asked.leaving,
@@ -88,7 +88,7 @@ impl Plan {
     /// # Errors
     ///
     /// [`ReconfigError::BadArguments`].
-    pub fn with_a_voter(self) -> Result<Self, ReconfigError> {
+    pub(crate) fn with_a_voter(self) -> Result<Self, ReconfigError> {
         match self.voters.is_empty() {
             false => Ok(self),
             true => Err(ReconfigError::BadArguments(

@@ -43,7 +43,7 @@ impl ServerLines {
     }
 
     /// Formats each line as `server.N=...`.
-    pub fn to_texts(&self) -> Vec<String> {
+    pub(crate) fn to_texts(&self) -> Vec<String> {
         self.0.values().map(ToString::to_string).collect()
     }
 
@@ -101,7 +101,7 @@ impl ServerLines {
 
     /// Returns those of a server's `addresses` that peers use to reach it. The result is empty
     /// without peers, and omits loopback and wildcard hosts unless all servers run on one machine.
-    pub fn known_to_others(&self, mut addresses: Vec<String>) -> Vec<String> {
+    pub(crate) fn known_to_others(&self, mut addresses: Vec<String>) -> Vec<String> {
         let is_on_one = self.0.values().all(is_loopback);
         let has_others = self.0.len() > 1;
         addresses.retain(|at| has_others && (is_on_one || !is_this_machine(host_of(at))));
@@ -113,7 +113,7 @@ impl ServerLines {
     ///
     /// A server may call itself by another name than its peers do. That is accepted only if it lists all its peers at their
     /// agreed addresses: a copy in which a single line was overlooked must not learn the addresses of the others.
-    pub fn is_at_agreed_address(&self, now: &Membership, own: u64) -> bool {
+    pub(crate) fn is_at_agreed_address(&self, now: &Membership, own: u64) -> bool {
         let Some(own_line) = self.get(own) else {
             return false;
         };
@@ -135,7 +135,7 @@ impl ServerLines {
     }
 
     /// Whether both have the same servers with the same roles and ports.
-    pub fn is_equivalent_to(&self, other: &Self) -> bool {
+    pub(crate) fn is_equivalent_to(&self, other: &Self) -> bool {
         self.meaning().eq(other.meaning())
     }
 
@@ -149,7 +149,7 @@ impl ServerLines {
 
     /// Returns these lines with each server's most common name. `files` holds the equivalent lines
     /// of several servers.
-    pub fn with_common_names(&self, files: &BTreeMap<u64, Self>) -> Self {
+    pub(crate) fn with_common_names(&self, files: &BTreeMap<u64, Self>) -> Self {
         let settled = self.0.iter().map(|(id, own)| {
             let said = files
                 .iter()
@@ -176,7 +176,7 @@ pub(crate) fn known_addresses(config: &Config) -> Vec<String> {
 }
 
 /// Returns true if the line's host is a loopback or wildcard address, which is useless to peers.
-pub fn says_this_machine(member: &Member) -> bool {
+pub(crate) fn says_this_machine(member: &Member) -> bool {
     let address = member.addresses.first();
     address.is_some_and(|address| is_this_machine(&address.host))
 }
@@ -190,7 +190,7 @@ pub(crate) fn is_everywhere(host: &str) -> bool {
 }
 
 /// Returns true if the line's host is a loopback address, which other machines cannot reach.
-pub fn is_loopback(member: &Member) -> bool {
+pub(crate) fn is_loopback(member: &Member) -> bool {
     says_this_machine(member) && !member.addresses.iter().any(|it| is_everywhere(&it.host))
 }
 

@@ -78,7 +78,7 @@ pub enum Disconnect {
 
 impl Disconnect {
     /// The reasons that metrics tell apart, by the name that they have there. All others are `other`.
-    pub const LABELS: &[(Self, &str)] = &[
+    pub(crate) const LABELS: &[(Self, &str)] = &[
         (Self::ByClient, "closed_by_client"),
         (Self::SessionClosed, "session_closed"),
         (Self::SessionExpired, "session_expired"),

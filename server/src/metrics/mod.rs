@@ -9,11 +9,10 @@ mod disconnect;
 mod ends;
 mod grpc;
 mod history;
-mod lock_directories;
 mod operations;
 pub(crate) mod process;
 pub(crate) mod recent;
-mod sequential;
+pub(crate) mod sequential;
 mod sizes;
 mod tally;
 
@@ -27,17 +26,17 @@ use parking_lot::Mutex;
 use self::answers::Answers;
 pub use self::disconnect::{Disconnect, OutOfService};
 use self::ends::ConnectionEnds;
-pub use self::grpc::{GrpcMethod, GrpcMetrics};
+pub use self::grpc::GrpcMethod;
+pub(crate) use self::grpc::GrpcMetrics;
 use self::history::{BackupStatus, HistoryStatus};
-pub use self::lock_directories::{LockDirectories, directory_of};
 use self::recent::Recent;
+use self::sequential::SequenceNumbers;
 pub(crate) use self::sequential::{creates_of, creates_sequential};
-pub use self::sizes::{SharedSizes, Sizes};
+pub(crate) use self::sizes::{SharedSizes, Sizes};
 pub use self::tally::Tally;
-pub use crate::locks::name_and_lease;
 pub use crate::locks::observe::Moment;
 pub use crate::system::summary::Summary;
-pub use crate::system::times::{SharedTimes, Times};
+pub(crate) use crate::system::times::{SharedTimes, Times};
 
 /// All metrics of a server, counted since startup, or since `srst` for those that it resets.
 #[derive(Debug)]
@@ -107,7 +106,9 @@ pub struct Metrics {
     pub loading: OnceLock<Loading>,
     /// On the leader: a lower bound on how far each peer's wall clock is ahead of its own.
     pub clocks_ahead_ms: Mutex<BTreeMap<u64, i64>>,
-    pub lock_directories: LockDirectories,
+    /// The most lock and election directories that have contention statistics; 0 disables those.
+    pub(crate) lock_directories_max: usize,
+    pub(crate) sequence_numbers: SequenceNumbers,
     leads_others: AtomicBool,
     follows: AtomicBool,
     pub(crate) snapshots_rate_limited: AtomicU64,
@@ -182,7 +183,8 @@ impl Metrics {
             pauses: SharedTimes::default(),
             clocks_ahead_ms: Mutex::default(),
             loading: OnceLock::new(),
-            lock_directories: LockDirectories::new(lock_directories),
+            lock_directories_max: lock_directories,
+            sequence_numbers: SequenceNumbers::default(),
             leads_others: AtomicBool::default(),
             follows: AtomicBool::default(),
             recent: Recent::default(),
@@ -197,7 +199,7 @@ impl Metrics {
     }
 
     /// Counts a failed authentication attempt.
-    pub fn on_auth_failed(&self, scheme: &str) {
+    pub(crate) fn on_auth_failed(&self, scheme: &str) {
         self.auth_failed.fetch_add(1, Relaxed);
         let by_scheme = match scheme {
             "digest" => &self.auth_failed_digest,
@@ -209,7 +211,7 @@ impl Metrics {
     }
 
     /// Summarizes the latency of all responses since startup or the last reset.
-    pub fn latency(&self) -> Summary {
+    pub(crate) fn latency(&self) -> Summary {
         let reads = self.answers.reads().summary;
         reads.with(self.answers.updates().summary)
     }
@@ -224,13 +226,13 @@ impl Metrics {
 
     /// Records whether this server leads peers or follows one. Both are false if it is standalone
     /// or has no leader.
-    pub fn set_role(&self, leads_others: bool, follows: bool) {
+    pub(crate) fn set_role(&self, leads_others: bool, follows: bool) {
         self.leads_others.store(leads_others, Relaxed);
         self.follows.store(follows, Relaxed);
     }
 
     /// Adds the counts from a batch of `commits` entries, which took `took_us` to apply.
-    pub fn add_applied(&self, tally: &Tally, commits: u64, took_us: u64) {
+    pub(crate) fn add_applied(&self, tally: &Tally, commits: u64, took_us: u64) {
         self.add(tally);
         self.commits.fetch_add(commits, Relaxed);
         self.applying_us.fetch_add(took_us, Relaxed);

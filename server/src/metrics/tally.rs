@@ -20,13 +20,13 @@ pub struct Tally {
 
 impl Tally {
     /// A request that this server answered by itself.
-    pub fn on_read(&mut self, op: Option<OpCode>, us: u64, bytes: usize) {
+    pub(crate) fn on_read(&mut self, op: Option<OpCode>, us: u64, bytes: usize) {
         self.reads.record(us);
         self.on_response(op, bytes);
     }
 
     /// A request that went through the log.
-    pub fn on_update(&mut self, op: OpCode, us: u64, bytes: usize) {
+    pub(crate) fn on_update(&mut self, op: OpCode, us: u64, bytes: usize) {
         self.updates.record(us);
         self.updates_us.push(us);
         self.on_response(Some(op), bytes);

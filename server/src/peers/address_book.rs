@@ -27,12 +27,12 @@ impl AddressBook {
     }
 
     /// The lines of the file have changed.
-    pub fn set_listed(&self, addresses: BTreeMap<u64, Vec<String>>) {
+    pub(crate) fn set_listed(&self, addresses: BTreeMap<u64, Vec<String>>) {
         *self.listed.write() = addresses;
     }
 
     /// Sets the ensemble's addresses for its members.
-    pub fn set_agreed(&self, addresses: BTreeMap<u64, String>) {
+    pub(crate) fn set_agreed(&self, addresses: BTreeMap<u64, String>) {
         *self.agreed.write() = addresses;
     }
 
@@ -48,7 +48,7 @@ impl AddressBook {
     }
 
     /// Whether there is an address for `server`.
-    pub fn knows(&self, server: u64) -> bool {
+    pub(crate) fn knows(&self, server: u64) -> bool {
         self.listed.read().contains_key(&server) || self.agreed.read().contains_key(&server)
     }
 }

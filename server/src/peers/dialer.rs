@@ -21,8 +21,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-pub use self::forward_stream::ForwardStream;
-pub use self::rpc_lane::RpcLane;
+pub(crate) use self::forward_stream::ForwardStream;
+pub(crate) use self::rpc_lane::RpcLane;
 
 use self::connection::{
     Connection, HANDSHAKE_PATIENCE, NOT_AT_REMEMBERED_ADDRESS, Target, connect, is_host_reachable,
@@ -187,7 +187,7 @@ impl Peers {
     }
 
     /// Sets the members. From now on, requests to non-members fail, except on open lanes.
-    pub fn set_members(&self, servers: &BTreeSet<u64>) {
+    pub(crate) fn set_members(&self, servers: &BTreeSet<u64>) {
         self.known.lock().retain(|server, known| {
             if !servers.contains(server) {
                 known.link.set_standing(&[]);
@@ -227,12 +227,14 @@ impl Peers {
     }
 
     /// Returns a lane to `server` with its own connection, for requests that are answered in order.
-    pub fn lane(&self, server: u64, lane: Lane) -> RpcLane {
+    #[cfg(test)]
+    pub(crate) fn lane(&self, server: u64, lane: Lane) -> RpcLane {
         let target = Arc::clone(self.learn(server).target());
         RpcLane::new(Link::new(target, false), lane.into(), None)
     }
 
-    /// Like [`Peers::lane`], but borrows the connection that stays open between terms. The peer must pass `check` each time.
+    /// Borrows a lane to `server` that stays open between terms, for requests that are answered in order. The peer must pass
+    /// `check` each time.
     pub(crate) fn shared_lane(
         &self,
         server: u64,
@@ -343,7 +345,8 @@ impl Peers {
     /// # Errors
     ///
     /// [`PeerError`]; at the latest after `patience` plus the measured round trips.
-    pub async fn open_forward(
+    #[cfg(test)]
+    pub(crate) async fn open_forward(
         &self,
         server: u64,
         term: u64,
@@ -353,7 +356,7 @@ impl Peers {
         ForwardStream::open(Link::new(target, false), term, patience).await
     }
 
-    /// Like [`Peers::open_forward`], but borrows the connection that stays open between terms.
+    /// Opens a stream of writes to the leader of `term`, on the connection that stays open between terms.
     ///
     /// # Errors
     ///
@@ -369,7 +372,7 @@ impl Peers {
 
     /// Returns true if the hosts of `server` actively refuse connections, so no process listens
     /// there. Returns false if they do not respond.
-    pub async fn is_port_closed(&self, server: u64) -> bool {
+    pub(crate) async fn is_port_closed(&self, server: u64) -> bool {
         match self.find(server) {
             Ok(known) => is_port_closed(known.link.target()).await,
             Err(_) => false,

@@ -100,7 +100,7 @@ impl Peers {
     /// # Errors
     ///
     /// [`PeerError`], after `timeout` at the latest. A server that does not know `name` causes [`PeerError::Failed`].
-    pub async fn ask_extra<A: DeserializeOwned>(
+    pub(crate) async fn ask_extra<A: DeserializeOwned>(
         &self,
         server: u64,
         name: &str,

@@ -31,7 +31,7 @@ pub(super) const FRAME_BYTES_MAX: usize = ENTRY_BYTES_MAX + (8 << 20);
 /// The maximum frame size until the handshake is complete.
 pub(super) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The maximum size of a response to a request that needs no handshake.
-pub const STATUS_BYTES_MAX: usize = 64 << 10;
+pub(crate) const STATUS_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of bytes to allocate in advance for the rest of a frame.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// The minimum allocation for reads, so that a batch of small entries needs few system calls.
@@ -347,7 +347,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Sets the maximum frame size.
-    pub fn take_up_to(&mut self, bytes: usize) {
+    pub(crate) fn take_up_to(&mut self, bytes: usize) {
         self.limit = bytes;
     }
 
@@ -561,7 +561,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     /// # Errors
     ///
     /// Writing to the connection failed.
-    pub async fn write_some(&mut self) -> io::Result<()> {
+    pub(crate) async fn write_some(&mut self) -> io::Result<()> {
         let written = self.io.write_buf(&mut self.buffer).await?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
@@ -590,7 +590,7 @@ pub(super) fn opening<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 /// # Errors
 ///
 /// Writing to the connection failed.
-pub async fn send_first_frame<W: AsyncWrite + Unpin, T: Serialize>(
+pub(crate) async fn send_first_frame<W: AsyncWrite + Unpin, T: Serialize>(
     writer: &mut FrameWriter<W>,
     kind: Kind,
     message: &T,

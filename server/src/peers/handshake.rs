@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The oldest and the newest supported protocol version. Release 0.5 was the first with version 4.
-pub const VERSIONS: (u16, u16) = (4, 4);
+pub(crate) const VERSIONS: (u16, u16) = (4, 4);
 
 /// Ends every refusal for lack of a common protocol version, in the logs of both servers.
 pub(super) const UPGRADE_PATH: &str = "releases before 0.5 cannot run beside this one: upgrade all servers through \
@@ -220,8 +220,7 @@ pub struct ServerStatus {
     /// A summary of the server's data; `None` without data.
     #[serde(default)]
     pub history: Option<History>,
-    /// The ensemble whose bootstrap the server supports, or that it has bootstrapped and that has
-    /// had no leader yet.
+    /// Always `None`. The field keeps its place in the encoding.
     #[serde(default)]
     pub founding: Option<Founding>,
     /// Older ensembles that this ensemble's data came from.

@@ -30,7 +30,7 @@ use super::{Links, PeerPolicy, Peers, Service};
 use crate::security::tls::PeerTls;
 use crate::system::log_limit::LogLimit;
 use crate::system::network::unix::Acceptor;
-use crate::system::network::{Listener, ReadHalf, Stream, WriteHalf, tls};
+use crate::system::network::{ReadHalf, Stream, WriteHalf, tls};
 use crate::system::tasks::on_this_host;
 
 /// How long a connection may take to identify itself.
@@ -39,7 +39,7 @@ const HELLO_PATIENCE: Duration = Duration::from_secs(5);
 /// that only one side has given up, and for strangers.
 const CONNECTIONS_MAX: usize = 512;
 /// Connections waiting to be accepted.
-pub const BACKLOG: u32 = 128;
+pub(crate) const BACKLOG: u32 = 128;
 /// Pause before accepting again when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -51,7 +51,7 @@ type Writer = FrameWriter<WriteHalf>;
 
 /// Shared by all connections of the peer port.
 #[derive(Debug)]
-pub struct PeerPort<S> {
+pub(crate) struct PeerPort<S> {
     policy: Arc<dyn PeerPolicy>,
     server: u64,
     links: Links,
@@ -88,7 +88,7 @@ async fn refuse(writer: &mut Writer, refusal: Refusal) -> Result<(), Ended> {
 }
 
 impl<S: Service> PeerPort<S> {
-    pub fn new(policy: Arc<dyn PeerPolicy>, server: u64, links: Links) -> Self {
+    pub(crate) fn new(policy: Arc<dyn PeerPolicy>, server: u64, links: Links) -> Self {
         Self {
             policy,
             server,
@@ -105,7 +105,7 @@ impl<S: Service> PeerPort<S> {
 
     /// Lets the port check at a server's address whether it is the process that connects.
     #[must_use]
-    pub fn with_peers(self, peers: Peers) -> Self {
+    pub(crate) fn with_peers(self, peers: Peers) -> Self {
         Self {
             peers: Some(peers),
             ..self
@@ -114,19 +114,24 @@ impl<S: Service> PeerPort<S> {
 
     /// Has connections encrypted, and certificates compared with the servers they are shown for.
     #[must_use]
-    pub fn with_tls(self, tls: Option<Arc<PeerTls>>) -> Self {
+    pub(crate) fn with_tls(self, tls: Option<Arc<PeerTls>>) -> Self {
         Self { tls, ..self }
     }
 
     /// Begins to serve requests other than status requests.
-    pub fn open(&self, service: Arc<S>) {
+    pub(crate) fn open(&self, service: Arc<S>) {
         if self.service.set(service).is_err() {
             tracing::error!("the peer port was opened twice; report this bug");
         }
     }
 
     /// Accepts and serves connections until `stop`.
-    pub async fn serve(self: Arc<Self>, listener: Listener, stop: CancellationToken) {
+    #[cfg(test)]
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        listener: crate::system::network::Listener,
+        stop: CancellationToken,
+    ) {
         self.serve_on(Acceptor::Network(listener), stop).await;
     }
 
@@ -193,7 +198,7 @@ impl<S: Service> PeerPort<S> {
             .as_ref()
             .map(Peers::longest_round_trip)
             .unwrap_or_default();
-        stream.prepare_for_peer_at(round_trip)?;
+        stream.prepare_for_peer(round_trip)?;
         let stream = match &self.tls {
             Some(tls) => tls.accept(stream),
             None => stream,

@@ -7,13 +7,13 @@
 //! another. `dialer/link_state.rs` decides when a connection is replaced.
 
 mod address_book;
-pub mod dialer;
+pub(crate) mod dialer;
 pub(crate) mod extension;
 mod extra;
 mod frame;
 mod handshake;
-pub mod links;
-pub mod listener;
+pub(crate) mod links;
+pub(crate) mod listener;
 pub(crate) mod names;
 mod peer_processes;
 mod reports;
@@ -29,13 +29,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-pub use self::address_book::AddressBook;
-pub use self::dialer::{ForwardStream, Peers, RpcLane};
-pub use self::extension::StatusExtension;
-pub use self::extra::{ExtraRequest, ExtraResponse};
+pub(crate) use self::address_book::AddressBook;
+pub(crate) use self::dialer::{ForwardStream, Peers, RpcLane};
+pub(crate) use self::extension::StatusExtension;
+pub(crate) use self::extra::{ExtraRequest, ExtraResponse};
 pub use self::links::Links;
 pub(crate) use self::peer_processes::check_returning;
-pub use self::wire::{Lane, PeerIdentity, PeerRequest, PeerResponse, Refusal, RefusalCode};
+pub(crate) use self::wire::{Lane, PeerIdentity, RefusalCode};
+pub use self::wire::{PeerRequest, PeerResponse, Refusal};
 
 use self::wire::{
     Append, Appended, Ballot, LogPosition, Rejoin, ServerStatus, SnapshotTaken, StatusAsked,
@@ -85,7 +86,6 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// The memory limit, in bytes, on entries that wait to be written to disk.
-    #[doc(hidden)]
     fn appended_bytes_max(&self) -> usize {
         usize::MAX
     }
@@ -204,7 +204,7 @@ pub enum PeerError {
 
 impl PeerError {
     /// Whether the other server has certainly not seen the request.
-    pub fn is_unsent(&self) -> bool {
+    pub(crate) fn is_unsent(&self) -> bool {
         matches!(
             self,
             Self::Unknown(_) | Self::Nowhere(_) | Self::Unreachable { .. } | Self::Refused { .. }

@@ -9,13 +9,13 @@ use std::fmt;
 use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-pub use super::frame::{
-    Frame, FrameReader, FrameWriter, Kind, STATUS_BYTES_MAX, WireError, decode, encode,
-    read_first_frame, send_first_frame,
-};
+pub use super::frame::{Frame, FrameReader, FrameWriter, Kind, decode, encode, read_first_frame};
+pub(crate) use super::frame::{STATUS_BYTES_MAX, WireError, send_first_frame};
 pub use super::handshake::{
-    Founding, Hello, History, Lane, PeerIdentity, Refusal, RefusalCode, Rejoin, ServerStatus,
-    Standing, StatusAsked, VERSIONS, Welcome, ZookeeperHistory,
+    Founding, Hello, History, Refusal, Rejoin, ServerStatus, StatusAsked, Welcome,
+};
+pub(crate) use super::handshake::{
+    Lane, PeerIdentity, RefusalCode, Standing, VERSIONS, ZookeeperHistory,
 };
 
 /// The term and index of a log entry.

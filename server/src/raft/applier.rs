@@ -64,7 +64,7 @@ pub(crate) struct Shared {
 }
 
 /// The Raft library's state machine.
-pub struct Applier {
+pub(crate) struct Applier {
     pub(crate) shared: Shared,
     pub(super) replica: Arc<Replica>,
     log: Arc<Log>,
@@ -440,7 +440,7 @@ impl Applier {
 ///
 /// It is none beyond the last entry applied, such as one that has just come from the leader: the library would take that
 /// for installed, and never install it.
-pub struct NewestSnapshot(SnapshotStore, u64);
+pub(crate) struct NewestSnapshot(SnapshotStore, u64);
 
 impl RaftSnapshotBuilder<TypeConfig> for NewestSnapshot {
     type SnapshotData = SnapshotData;

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub use self::progress::Progress;
+pub(crate) use self::progress::Progress;
 use super::applier::Applier;
 use super::background::Tasks;
 use super::disk_pressure;
@@ -61,7 +61,7 @@ fn snapshot_bytes(state: &State) -> u64 {
 }
 
 /// Takes snapshots and cuts the log.
-pub struct Compaction {
+pub(crate) struct Compaction {
     pub(super) raft: Raft,
     pub(super) log: Arc<Log>,
     pub(super) replica: Arc<Replica>,
@@ -128,7 +128,7 @@ impl Compaction {
     }
 
     /// Takes snapshots when they are due, until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, stop: CancellationToken) {
         let Some(kept) = self.rules.kept else {
             return self.take_snapshots(&stop).await;
         };

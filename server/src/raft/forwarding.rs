@@ -49,13 +49,13 @@ pub(crate) async fn screened(gate: &dyn VersionGate, command: Bytes) -> Bytes {
 
 /// Remembers whether the leader has rejected a write.
 #[derive(Debug, Default)]
-pub struct Rejections {
+pub(crate) struct Rejections {
     any: AtomicBool,
     notify: Notify,
 }
 
 /// Notified when a write will never be in the log.
-pub trait OnRejection: Send + Sync + 'static {
+pub(crate) trait OnRejection: Send + Sync + 'static {
     fn on_rejection(&self);
 }
 
@@ -68,12 +68,12 @@ impl OnRejection for Rejections {
 
 impl Rejections {
     /// Whether a write was rejected.
-    pub fn any(&self) -> bool {
+    pub(crate) fn any(&self) -> bool {
         self.any.load(Relaxed)
     }
 
     /// Resolves once a write was rejected. Cancel safe.
-    pub async fn first(&self) {
+    pub(crate) async fn first(&self) {
         while !self.any() {
             self.notify.notified().await;
         }

@@ -3,15 +3,15 @@
 //! Only this directory names the library. It does not depend on `membership/`, which supplies what the adapter needs through
 //! `applier::Observer` and `network::Electorate`.
 
-pub mod applier;
+pub(crate) mod applier;
 pub(crate) mod background;
 pub(crate) mod candidacy;
 mod cold_start;
-pub mod compaction;
+pub(crate) mod compaction;
 pub(crate) mod confirmations;
 pub(crate) mod disk_pressure;
 pub(crate) mod election_pause;
-pub mod forwarding;
+pub(crate) mod forwarding;
 pub(crate) mod handle;
 mod heartbeats;
 pub(crate) mod inbound;
@@ -19,14 +19,14 @@ pub mod leadership;
 mod loading_limit;
 pub(crate) mod log_holds;
 mod log_search;
-pub mod log_store;
+pub(crate) mod log_store;
 pub(crate) mod member_change;
 pub mod network;
 pub(crate) mod offers;
-pub mod proposals;
+pub(crate) mod proposals;
 pub(crate) mod quorum_contact;
 pub(crate) mod quorum_loss;
-pub mod read_index;
+pub(crate) mod read_index;
 mod replay;
 pub(crate) mod replication;
 pub mod runtime;
@@ -36,7 +36,7 @@ pub(crate) mod timings;
 pub(crate) mod translate;
 pub mod types;
 pub(crate) mod undelivered;
-pub mod zxids;
+pub(crate) mod zxids;
 
 use std::sync::Arc;
 
@@ -65,13 +65,13 @@ impl ServerRun {
     }
 
     /// The first of this run's connection numbers. 0 is never one: it stands for the server itself.
-    pub fn first_connection(self) -> u64 {
+    pub(crate) fn first_connection(self) -> u64 {
         u64::from(self.run) << 32 | 1
     }
 
     /// What administrators propose here comes from this connection. Clients would have to connect four billion times
     /// to get to it.
-    pub fn administrators_connection(self) -> u64 {
+    pub(crate) fn administrators_connection(self) -> u64 {
         u64::from(self.run) << 32 | u64::from(u32::MAX)
     }
 

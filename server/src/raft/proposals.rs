@@ -40,7 +40,7 @@ const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// Writes that are proposed and not yet applied.
 #[derive(Debug)]
-pub struct Proposals {
+pub(crate) struct Proposals {
     budget: Arc<ProposalBudget>,
     inner: Mutex<Inner>,
     /// Signalled when there are commands to send or a new epoch is needed.
@@ -76,7 +76,7 @@ struct Pending {
 
 /// The next step of the forwarding task.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next {
+pub(crate) enum Next {
     /// Send these commands.
     Send(Vec<Bytes>),
     /// Wait for [`Proposals::work`].
@@ -86,7 +86,7 @@ pub enum Next {
 }
 
 impl Proposals {
-    pub fn new(budget: Arc<ProposalBudget>) -> Self {
+    pub(crate) fn new(budget: Arc<ProposalBudget>) -> Self {
         Self {
             budget,
             inner: Mutex::default(),
@@ -95,7 +95,8 @@ impl Proposals {
     }
 
     /// Queues an admitted command. Each connection must push its commands in sequence order.
-    pub fn push(&self, connection: u64, sequence: u64, command: Bytes) {
+    #[cfg(test)]
+    pub(crate) fn push(&self, connection: u64, sequence: u64, command: Bytes) {
         self.push_for(None, connection, sequence, command, None);
     }
 
@@ -126,7 +127,7 @@ impl Proposals {
     }
 
     /// Begins an epoch. Returns its number, and whether a marker has to be sent before anything else.
-    pub fn begin_epoch(&self) -> (u64, bool) {
+    pub(crate) fn begin_epoch(&self) -> (u64, bool) {
         let mut inner = self.inner.lock();
         inner.doubtful = inner.doubtful.max(inner.sent);
         inner.sent = 0;
@@ -137,7 +138,7 @@ impl Proposals {
     }
 
     /// Records that the marker which this process sent for `epoch` was applied.
-    pub fn on_marker(&self, epoch: u64) {
+    pub(crate) fn on_marker(&self, epoch: u64) {
         let mut inner = self.inner.lock();
         if epoch == inner.epoch && !inner.settled {
             inner.settled = true;
@@ -153,7 +154,7 @@ impl Proposals {
     /// If an earlier command of the connection is still pending, it was lost in transit, and both
     /// are resent. An unsettled epoch ignores the report, since commands from older epochs are
     /// expected to have no effect.
-    pub fn on_void(&self, origins: &[Origin]) -> Vec<u64> {
+    pub(crate) fn on_void(&self, origins: &[Origin]) -> Vec<u64> {
         let mut hopeless = Vec::new();
         let mut inner = self.inner.lock();
         if !inner.settled {
@@ -201,7 +202,7 @@ impl Proposals {
     }
 
     /// Removes this process's applied commands from the queue and releases their budget.
-    pub fn on_applied(&self, origins: &[Origin]) {
+    pub(crate) fn on_applied(&self, origins: &[Origin]) {
         let mut inner = self.inner.lock();
         let pending = origins
             .iter()
@@ -215,7 +216,7 @@ impl Proposals {
 
     /// Drops all pending writes after the state was replaced, since it is unknown which of them the
     /// new state contains.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut inner = self.inner.lock();
         let freed = std::mem::take(&mut inner.pending);
         inner.sent = 0;
@@ -234,7 +235,7 @@ impl Proposals {
     }
 
     /// The next step of the forwarding task in this epoch.
-    pub fn next(&self) -> Next {
+    pub(crate) fn next(&self) -> Next {
         let mut inner = self.inner.lock();
         if inner.broken {
             return Next::Renew;
@@ -274,7 +275,7 @@ impl Proposals {
 
     /// Returns the connection and sequence number of the oldest command that is in flight or
     /// waiting for the marker. An unchanged result means that no progress is being made.
-    pub fn front(&self) -> Option<(u64, u64)> {
+    pub(crate) fn front(&self) -> Option<(u64, u64)> {
         let inner = self.inner.lock();
         let waits = inner.sent > 0 || !inner.settled;
         inner
@@ -285,7 +286,7 @@ impl Proposals {
     }
 
     /// Resolves when the result of [`Proposals::next`] may have changed. Cancel safe.
-    pub fn work(&self) -> Notified<'_> {
+    pub(crate) fn work(&self) -> Notified<'_> {
         self.work.notified()
     }
 }

@@ -49,7 +49,7 @@ const UNAPPLIED_MAX: usize = 1024;
 
 /// A client request that waits for a read index.
 #[derive(Debug)]
-pub struct ReadIndexWaiter {
+pub(crate) struct ReadIndexWaiter {
     pub reply: ReplyHandle,
     pub session: SessionId,
     /// True if the response depends on the state, so that the log must first be applied up to the
@@ -62,7 +62,7 @@ type SharedIndex = Arc<SetOnce<u64>>;
 
 /// Clients' requests that share the next read index.
 #[derive(Debug, Default)]
-pub struct ReadIndexQueue {
+pub(crate) struct ReadIndexQueue {
     waiting: Mutex<Vec<ReadIndexWaiter>>,
     /// More than one only after rounds have failed.
     shared: Mutex<Vec<SharedIndex>>,
@@ -70,7 +70,7 @@ pub struct ReadIndexQueue {
 }
 
 impl ReadIndexQueue {
-    pub fn push(&self, waiter: ReadIndexWaiter) {
+    pub(crate) fn push(&self, waiter: ReadIndexWaiter) {
         let mut waiting = self.waiting.lock();
         waiting.push(waiter);
         let is_first = waiting.len() == 1;

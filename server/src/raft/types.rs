@@ -44,7 +44,7 @@ pub type Vote = alias::VoteOf<TypeConfig>;
 /// `(term, server)`: a candidate or leader.
 pub type LeaderId = alias::LeaderIdOf<TypeConfig>;
 /// The ID of a leader that a quorum has elected, which is just its term.
-pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
+pub(crate) type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
 /// One entry of the log.
 pub type Entry = alias::EntryOf<TypeConfig>;
 /// The contents of an entry: nothing, a [`Proposal`], or a membership.
@@ -54,13 +54,13 @@ pub type Membership = openraft::Membership<u64, PeerNode>;
 /// A membership, with the entry that set it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 /// Which entries a snapshot covers.
-pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// A finished snapshot file on this disk.
 pub type SnapshotData = crate::storage::snapshots::SnapshotFile;
 /// A snapshot and its metadata.
 pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
 /// The log store's notification that an append is durable.
-pub type IOFlushed = openraft::storage::IOFlushed<TypeConfig>;
+pub(crate) type IOFlushed = openraft::storage::IOFlushed<TypeConfig>;
 
 /// One encoded command, opaque to the log.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

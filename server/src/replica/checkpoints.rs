@@ -13,17 +13,17 @@ const CHECKPOINTS_KEPT: usize = 64;
 
 /// Digests of a state at zxids that are the same for all replicas.
 #[derive(Debug, Default)]
-pub struct Checkpoints {
+pub(crate) struct Checkpoints {
     kept: VecDeque<(Zxid, u64)>,
 }
 
 impl Checkpoints {
     /// Whether to note the digest after this entry.
-    pub fn is_one(zxid: Zxid) -> bool {
+    pub(crate) fn is_one(zxid: Zxid) -> bool {
         zxid.0 % CHECKPOINT_ENTRIES == 0
     }
 
-    pub fn note(&mut self, zxid: Zxid, digest: u64) {
+    pub(crate) fn note(&mut self, zxid: Zxid, digest: u64) {
         if self.kept.len() == CHECKPOINTS_KEPT {
             self.kept.pop_front();
         }
@@ -31,17 +31,17 @@ impl Checkpoints {
     }
 
     /// Forgets the digests, as the state was replaced.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.kept.clear();
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (Zxid, u64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Zxid, u64)> {
         self.kept.iter().copied()
     }
 }
 
 /// The digests of one server by zxid.
-pub type Digests = BTreeMap<Zxid, u64>;
+pub(crate) type Digests = BTreeMap<Zxid, u64>;
 
 #[cfg(test)]
 mod tests {

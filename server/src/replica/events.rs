@@ -129,7 +129,7 @@ impl Replica {
 
     /// Gives out the events that were too many to be given out with the entry that made them, until
     /// `stop`. Others are served in between.
-    pub async fn deliver_events(&self, stop: CancellationToken) {
+    pub(crate) async fn deliver_events(&self, stop: CancellationToken) {
         loop {
             tokio::select! {
                 () = self.events_pending.notified() => {}

@@ -11,7 +11,7 @@
 
 mod apply;
 pub mod budget;
-pub mod checkpoints;
+pub(crate) mod checkpoints;
 pub(crate) mod defragmentation;
 mod events;
 pub(crate) mod extensions;
@@ -25,7 +25,7 @@ pub mod outbox;
 mod overflow;
 mod pending_events;
 mod responder;
-pub mod session_tracker;
+pub(crate) mod session_tracker;
 #[cfg(test)]
 mod tests;
 mod witness;
@@ -156,10 +156,9 @@ impl Replica {
         witness: Option<Arc<dyn Witness>>,
     ) -> Self {
         let pause = Arc::<Pause>::default();
-        let locks = Locks::new(CONTENDERS_KEPT, metrics.lock_directories.max());
+        let locks = Locks::new(CONTENDERS_KEPT, metrics.lock_directories_max);
         let locks = Arc::new(locks.with_pause(Arc::clone(&pause)));
         locks.rebuild(&state);
-        metrics.lock_directories.attach(Arc::clone(&locks));
         Self {
             server,
             skip_acl,
@@ -190,7 +189,7 @@ impl Replica {
 
     /// Has what this server's clients change recorded.
     #[must_use]
-    pub fn with_audit(self, audit: AuditLog) -> Self {
+    pub(crate) fn with_audit(self, audit: AuditLog) -> Self {
         Self { audit, ..self }
     }
 
@@ -248,7 +247,8 @@ impl Replica {
             self.drop_lock_index();
             let state = load(&mut current);
             let now_ms = self.clock.monotonic_ms();
-            self.metrics.lock_directories.clear();
+            self.locks.reset_contention();
+            self.metrics.sequence_numbers.clear();
             self.locks.rebuild(&state);
             self.sessions.clear();
             self.checkpoints.lock().clear();
@@ -276,7 +276,7 @@ impl Replica {
     }
 
     /// Ends all connections that have requested a session, without sending anything more.
-    pub fn cut_all(&self, reason: Disconnect) {
+    pub(crate) fn cut_all(&self, reason: Disconnect) {
         for outbox in self.client_connections() {
             outbox.cut(reason);
         }
@@ -284,7 +284,7 @@ impl Replica {
 
     /// Ends all connections with sessions of the ensemble, or all with sessions for reading without
     /// a majority.
-    pub fn cut_sessions(&self, read_only: bool, reason: Disconnect) {
+    pub(crate) fn cut_sessions(&self, read_only: bool, reason: Disconnect) {
         for outbox in self.client_connections() {
             if outbox.lock().is_read_only() == read_only {
                 outbox.cut(reason);
@@ -309,7 +309,7 @@ impl Replica {
     }
 
     /// Ends these connections without sending anything more.
-    pub fn cut_those(&self, numbers: &[u64], reason: Disconnect) {
+    pub(crate) fn cut_those(&self, numbers: &[u64], reason: Disconnect) {
         for number in numbers {
             if let Some(outbox) = self.outboxes.get(number) {
                 outbox.cut(reason);
@@ -343,12 +343,12 @@ impl Replica {
     }
 
     /// Looks into the watches, for status pages.
-    pub fn inspect_watches<T>(&self, look: impl FnOnce(&WatchTable) -> T) -> T {
+    pub(crate) fn inspect_watches<T>(&self, look: impl FnOnce(&WatchTable) -> T) -> T {
         look(&self.lock_watches().table)
     }
 
     /// Waits until `zxid` has been applied here, at most for `patience`. Cancel safe.
-    pub async fn wait_applied(&self, zxid: Zxid, patience: Duration) -> bool {
+    pub(crate) async fn wait_applied(&self, zxid: Zxid, patience: Duration) -> bool {
         tokio::time::timeout(patience, self.reach(zxid))
             .await
             .is_ok()
@@ -360,7 +360,7 @@ impl Replica {
     }
 
     /// Waits until `session` has ended, or was attached after `attached_at`. Cancel safe.
-    pub async fn until_changed(&self, session: SessionId, attached_at: Zxid) {
+    pub(crate) async fn until_changed(&self, session: SessionId, attached_at: Zxid) {
         let is_as_it_was = |state: &State| {
             let session = state.session(session);
             session.is_some_and(|session| session.attached_at == attached_at)
@@ -387,7 +387,7 @@ impl Replica {
     }
 
     /// Forgets a connection that has ended, and its watches.
-    pub fn unregister(&self, number: u64) {
+    pub(crate) fn unregister(&self, number: u64) {
         if let Some((_, outbox)) = self.outboxes.remove(&number) {
             outbox.lock().discard();
         }
@@ -415,7 +415,7 @@ impl Replica {
             .collect()
     }
 
-    pub fn connection_count(&self) -> usize {
+    pub(crate) fn connection_count(&self) -> usize {
         self.outboxes.len()
     }
 
@@ -477,7 +477,7 @@ impl Replica {
 
     /// Waits until all writes that the connection has proposed before this reply was deferred have been
     /// applied. Cancel safe.
-    pub async fn writes_applied(&self, reply: &ReplyHandle) {
+    pub(crate) async fn writes_applied(&self, reply: &ReplyHandle) {
         let has_writes = || {
             let inner = reply.outbox.lock();
             inner.pending.has_writes_before(reply.ticket)
@@ -503,7 +503,7 @@ impl Replica {
     }
 
     /// Changes what the connection has proved, which decides what it hears of from now on.
-    pub fn set_identities(&self, outbox: &Outbox, identities: Arc<[Id]>) {
+    pub(crate) fn set_identities(&self, outbox: &Outbox, identities: Arc<[Id]>) {
         let mut watches = self.lock_watches();
         let mut inner = outbox.lock();
         self.give_events(&mut watches.pending, outbox.number(), &mut inner);
@@ -554,7 +554,7 @@ impl Replica {
     }
 
     /// The session a connection serves, once its handshake is done.
-    pub fn session_of(&self, outbox: &Outbox) -> Option<SessionId> {
+    pub(crate) fn session_of(&self, outbox: &Outbox) -> Option<SessionId> {
         outbox.lock().session().map(|session| session.id)
     }
 }

@@ -146,11 +146,7 @@ impl<'a> Observers<'a> {
             replica.audit.add_applied_kv(draft, &applied.reply);
         }
         if before.is_sequential {
-            replica
-                .metrics
-                .lock_directories
-                .numbers()
-                .on_changes(changes);
+            replica.metrics.sequence_numbers.on_changes(changes);
         }
         if let Some(witness) = &replica.witness {
             witness.on_apply(zxid, term, before.command, None, state);

@@ -25,7 +25,7 @@ use super::long_work::POSTPONED_MS_MAX;
 /// A touch stores `last_ms` and then reads `is_ending`. An expiry stores `is_ending` and then reads
 /// `last_ms`. So at least one of the two sees the other.
 #[derive(Debug)]
-pub struct SessionHeartbeat {
+pub(crate) struct SessionHeartbeat {
     /// In milliseconds of the monotonic clock.
     last_ms: AtomicU64,
     /// One more than the time of the last touch, without grace periods; 0 if there was none.
@@ -53,7 +53,7 @@ impl SessionHeartbeat {
     }
 
     /// Records client activity. Returns true if the session was close to expiring.
-    pub fn touch(&self, now_ms: u64) -> bool {
+    pub(crate) fn touch(&self, now_ms: u64) -> bool {
         self.heard_ms.store(now_ms + 1, Relaxed);
         self.extend(now_ms)
     }
@@ -70,7 +70,7 @@ impl SessionHeartbeat {
     }
 
     /// Records that the proposed expiry will not take effect.
-    pub fn cancel_expiry(&self) {
+    pub(crate) fn cancel_expiry(&self) {
         self.is_ending.store(false, SeqCst);
     }
 }
@@ -84,7 +84,7 @@ struct Timer {
 
 /// A session that has timed out, as far as this server knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Overdue {
+pub(crate) struct Overdue {
     pub session: SessionId,
     /// The zxid of the last attach known to this server. A later attach voids the expiry.
     pub attached_at: Zxid,
@@ -116,7 +116,7 @@ impl SessionTracker {
 
     /// Restarts the full timeout of every session. Used after an election, and after this server
     /// was paused or starved and may have missed client activity.
-    pub fn grant_grace(&self, now_ms: u64) {
+    pub(crate) fn grant_grace(&self, now_ms: u64) {
         for timer in &self.timers {
             timer.heartbeat.extend(now_ms);
         }
@@ -136,7 +136,7 @@ impl SessionTracker {
 
     /// Clears all proposed expiries when this server leads in a new term. Any read index that it
     /// confirms from now on follows them in the log.
-    pub fn forget_proposals(&self) {
+    pub(crate) fn forget_proposals(&self) {
         for timer in &self.timers {
             timer.heartbeat.cancel_expiry();
         }
@@ -153,7 +153,7 @@ impl SessionTracker {
 
     /// Returns those of `sessions` that have ended or have an expiry proposed. Call this on the
     /// leader, after recording their touches and applying everything that was committed by then.
-    pub fn expiring(&self, sessions: &[SessionId]) -> Vec<SessionId> {
+    pub(crate) fn expiring(&self, sessions: &[SessionId]) -> Vec<SessionId> {
         let is_unheard = |session: &&SessionId| {
             let timer = self.timers.get(session);
             timer.is_none_or(|timer| timer.heartbeat.is_ending.load(SeqCst))
@@ -176,7 +176,7 @@ impl SessionTracker {
     }
 
     /// Sessions that were active at `since_ms` or later, in ascending order, unless the leader knows that already.
-    pub fn touched_since(&self, since_ms: u64) -> Vec<SessionId> {
+    pub(crate) fn touched_since(&self, since_ms: u64) -> Vec<SessionId> {
         let mut touched: Vec<_> = self
             .timers
             .iter()
@@ -228,7 +228,7 @@ impl SessionTracker {
     }
 
     /// The heartbeat that a connection touches; `None` once the session has ended.
-    pub fn heartbeat(&self, session: SessionId) -> Option<Arc<SessionHeartbeat>> {
+    pub(crate) fn heartbeat(&self, session: SessionId) -> Option<Arc<SessionHeartbeat>> {
         self.timers
             .get(&session)
             .map(|timer| Arc::clone(&timer.heartbeat))
@@ -239,13 +239,13 @@ impl SessionTracker {
     }
 
     /// Returns the monotonic time, in milliseconds, at which the next timer fires.
-    pub fn next_due_ms(&self) -> Option<u64> {
+    pub(crate) fn next_due_ms(&self) -> Option<u64> {
         self.queue.lock().next_deadline()
     }
 
     /// Sessions that have timed out at `now_ms`, to be expired. Each is checked again after another
     /// timeout, in case its expiry does not get into the log.
-    pub fn overdue(&self, now_ms: u64) -> Vec<Overdue> {
+    pub(crate) fn overdue(&self, now_ms: u64) -> Vec<Overdue> {
         let mut queue = self.queue.lock();
         let mut overdue = Vec::new();
         for session in queue.due(now_ms) {
@@ -277,7 +277,7 @@ impl SessionTracker {
     }
 
     /// Every session's deadline, as far as known, for the `dump` command.
-    pub fn deadlines(&self) -> Vec<(u64, SessionId)> {
+    pub(crate) fn deadlines(&self) -> Vec<(u64, SessionId)> {
         let mut deadlines: Vec<_> = self
             .timers
             .iter()

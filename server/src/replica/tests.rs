@@ -257,7 +257,7 @@ fn commands_that_visit_a_large_subtree_or_session_take_long() {
         let entry = CommittedEntry {
             zxid: Zxid::ZERO,
             term: 1,
-            command: Some(command.into()),
+            command: Some(command),
             configuration: None,
         };
         scene.replica.takes_long(&[entry], 100)
@@ -419,7 +419,7 @@ fn a_write_waits_only_for_reads_whose_responses_may_not_fit() {
 }
 
 #[test]
-fn the_released_lock_metrics_show_the_index_of_the_replica() {
+fn the_replica_keeps_contention_statistics() {
     let mut scene = Scene::new();
     for number in 0..2 {
         let Write::Create(it) = create(format!("/p/lock-{number:010}")) else {
@@ -427,6 +427,6 @@ fn the_released_lock_metrics_show_the_index_of_the_replica() {
         };
         scene.write(Write::Create(Create { flags: 1, ..it }));
     }
-    let handovers = scene.replica.metrics.lock_directories.handovers(0);
-    assert!(handovers.contains_key("/p"), "{handovers:?}");
+    let (directories, _) = scene.replica.locks().contention(0);
+    assert!(directories.contains_key("/p"), "{directories:?}");
 }

@@ -80,10 +80,6 @@ impl ServerTls {
         None
     }
 
-    pub fn renewal_due_at(&self) -> Option<i64> {
-        None
-    }
-
     pub(crate) fn with(&self, _: &HttpTls) -> CredentialSet {
         CredentialSet
     }

@@ -323,11 +323,6 @@ impl Server {
         *self.node.client_address.lock()
     }
 
-    /// Returns the address of the dedicated TLS client port, if there is one.
-    pub fn secure_client_address(&self) -> Option<SocketAddr> {
-        self.node.secure_client_address
-    }
-
     /// Reloads certificates, keys and trust stores for new connections. Returns true if they have
     /// changed.
     ///
@@ -444,7 +439,6 @@ impl Server {
     }
 
     /// Resolves when this server is no longer a member, even if it was down or partitioned during its removal. Cancel safe.
-    #[doc(hidden)]
     pub async fn removed(&self) {
         let (readiness, membership) = (&self.node.readiness, &self.node.membership);
         let mut service = readiness.service.subscribe();

@@ -95,13 +95,13 @@ impl Drain {
 
 /// What is left to do before a drained server can stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Left {
+pub(crate) struct Left {
     pub leads: bool,
     pub connections: usize,
 }
 
 impl Left {
-    pub fn is_nothing(self) -> bool {
+    pub(crate) fn is_nothing(self) -> bool {
         !self.leads && self.connections == 0
     }
 }
@@ -109,7 +109,7 @@ impl Left {
 impl Node {
     /// Returns the reason to move clients to other servers, if any. Clients stay if there is no
     /// other server.
-    pub fn sends_clients_away(&self) -> Option<Disconnect> {
+    pub(crate) fn sends_clients_away(&self) -> Option<Disconnect> {
         let has_others = || self.membership.quorum_size() > 1;
         if self.drain.is_draining() {
             return has_others().then_some(Disconnect::Draining);
@@ -123,7 +123,7 @@ impl Node {
 
     /// Returns the remaining work of a drain. A standalone server keeps its clients, since they
     /// have nowhere to go.
-    pub fn left_to_drain(&self) -> Left {
+    pub(crate) fn left_to_drain(&self) -> Left {
         if self.membership.quorum_size() < 2 {
             return Left {
                 leads: false,
@@ -139,7 +139,7 @@ impl Node {
     }
 
     /// Waits until the drain is complete or `timeout` elapses. Returns the remaining work.
-    pub async fn drained(&self, timeout: Duration) -> Left {
+    pub(crate) async fn drained(&self, timeout: Duration) -> Left {
         let deadline = Instant::now() + timeout;
         loop {
             let left = self.left_to_drain();

@@ -54,7 +54,7 @@ impl Facts {
 impl Node {
     /// Why this server serves no clients; `None` while it does, if only those that agreed to read without a
     /// majority.
-    pub fn not_serving(&self) -> Option<String> {
+    pub(crate) fn not_serving(&self) -> Option<String> {
         let is_in_service = self.readiness.out_of_service().is_none();
         match is_in_service && self.is_read_only() {
             true => None,

@@ -94,7 +94,11 @@ impl Node {
     }
 
     /// Has a command applied, and returns what has come of it here. If this is dropped, it may be applied all the same.
-    pub async fn write_kv(&self, caller: Caller, request: Request) -> Result<Answer, KvError> {
+    pub(crate) async fn write_kv(
+        &self,
+        caller: Caller,
+        request: Request,
+    ) -> Result<Answer, KvError> {
         let waits = Arc::new(());
         self.write_kv_while(Arc::downgrade(&waits), caller, request)
             .await

@@ -125,7 +125,6 @@ impl KvClient {
     }
 
     /// Resolves when the server can afford this connection's buffers, which it allocates for the first request. Cancel safe.
-    #[doc(hidden)]
     pub async fn until_buffers_fit(&self) {
         while !self.server.backstop.admits_buffers() && !self.server.connections.are_few() {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -150,7 +149,6 @@ impl KvClient {
     /// # Errors
     ///
     /// [`LowMemory`].
-    #[doc(hidden)]
     pub async fn until_snapshots_afford(&self, request: &Request) -> Result<(), LowMemory> {
         let (backstop, bytes) = (&self.server.backstop, growth::of_kv_request(request));
         let mut waited = Duration::ZERO;
@@ -166,7 +164,6 @@ impl KvClient {
 
     /// Resolves when writes are refused, and much of the data that a download still refers to may have been compacted since this
     /// call. The client sets the pace of a download, so writes cannot wait for it. Cancel safe.
-    #[doc(hidden)]
     pub async fn until_download_keeps_too_much(&self) {
         let (server, backstop) = (&self.server, &self.server.backstop);
         let look = |state: &State| (state.kv().map(Store::compacted), state.freed_bytes());
@@ -189,14 +186,12 @@ impl KvClient {
     }
 
     /// Estimates how much data fits into the memory of this server and of a quorum. `None` if that is not measured.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<u64> {
         self.server.backstop.data_capacity()
     }
 
     /// Lists the hard limits on what is stored under a prefix: the prefix, whether it counts keys or else bytes, and how many
     /// more it allows.
-    #[doc(hidden)]
     pub fn prefix_limits(&self) -> Vec<(Bytes, bool, u64)> {
         let rules = self.server.traffic.limits.rules();
         let limits = rules

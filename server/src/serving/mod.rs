@@ -1,12 +1,12 @@
 //! Whether this server serves clients, how well, and how it stops doing so.
 
-pub mod admission;
+pub(crate) mod admission;
 pub(crate) mod conditions;
-pub mod drain;
+pub(crate) mod drain;
 pub(crate) mod expiry;
 pub mod health;
 mod history;
-pub mod inside;
+pub(crate) mod inside;
 pub(crate) mod isolation;
 pub mod kv;
 pub mod kv_client;
@@ -19,7 +19,7 @@ pub mod node;
 pub(crate) mod peer_traffic;
 mod read;
 pub mod room;
-pub mod session_throttle;
+pub(crate) mod session_throttle;
 mod shared_wait;
-pub mod slots;
+pub(crate) mod slots;
 pub(crate) mod submit;

@@ -104,7 +104,7 @@ impl Node {
     }
 
     /// Returns true if this server has no quorum, and serves reads to clients that accept that.
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.config.read_only_mode_enabled
             && self.readiness.is_cut_off()
             && !self.replica.is_out_of_memory()

@@ -37,7 +37,7 @@ impl SessionThrottle {
     }
 
     /// Whether a client may have a session now, a new one or its own. `chance` is any number.
-    pub fn admits(&self, is_new: bool, now_ms: u64, chance: impl FnOnce() -> u32) -> bool {
+    pub(crate) fn admits(&self, is_new: bool, now_ms: u64, chance: impl FnOnce() -> u32) -> bool {
         let Some(bucket) = &self.0 else {
             return true;
         };
@@ -45,7 +45,7 @@ impl SessionThrottle {
     }
 
     /// The share of clients that is turned away by chance.
-    pub fn drop_probability(&self) -> f64 {
+    pub(crate) fn drop_probability(&self) -> f64 {
         let drop = self.0.as_ref().map_or(0, |bucket| bucket.lock().drop);
         f64::from(drop) / f64::from(MILLION)
     }

@@ -424,7 +424,7 @@ impl DataDir {
     }
 
     /// Returns the identity, or an error if the directories are not initialised.
-    pub fn known_identity(&self) -> Result<Identity, StorageError> {
+    pub(crate) fn known_identity(&self) -> Result<Identity, StorageError> {
         self.identity.ok_or_else(|| StorageError::Missing {
             path: self.data.join(IDENTITY_FILE),
             what: "the directory was never initialized".to_owned(),

@@ -143,7 +143,7 @@ pub(crate) fn resize_zeroed(bytes: &mut Vec<u8>, length: usize) {
 }
 
 /// Writes zeros over `from..to`.
-pub fn write_zeros(file: &dyn File, mut from: u64, to: u64) -> io::Result<()> {
+pub(crate) fn write_zeros(file: &dyn File, mut from: u64, to: u64) -> io::Result<()> {
     while from < to {
         let length = usize::try_from(to - from)
             .unwrap_or(usize::MAX)
@@ -191,7 +191,7 @@ pub fn sync_name(path: &Path) -> io::Result<()> {
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RealDisk;
+pub(crate) struct RealDisk;
 
 #[derive(Debug)]
 struct RealFile(fs::File);

@@ -32,7 +32,7 @@ impl Joining {
     /// # Errors
     ///
     /// The directory cannot be read.
-    pub fn is_so(&self) -> Result<bool, StorageError> {
+    pub(crate) fn is_so(&self) -> Result<bool, StorageError> {
         let names = self.disk.list(&self.folder);
         let names = names.map_err(StorageError::during("read", &self.folder))?;
         Ok(names.iter().any(|name| name == JOINING_FILE))

@@ -120,7 +120,8 @@ impl MemoryDisk {
 
     /// Makes every write, including an overwrite, allocate new space before it frees the old, as
     /// btrfs and ZFS do.
-    pub fn copy_on_write(&self) {
+    #[cfg(test)]
+    pub(crate) fn copy_on_write(&self) {
         self.state.lock().copies_on_write = true;
     }
 
@@ -130,12 +131,14 @@ impl MemoryDisk {
     }
 
     /// Limits the bytes of each write.
-    pub fn set_write_bytes_max(&self, bytes: Option<usize>) {
+    #[cfg(test)]
+    pub(crate) fn set_write_bytes_max(&self, bytes: Option<usize>) {
         self.state.lock().write_bytes_max = bytes;
     }
 
     /// Makes the next `count` writes fail as interrupted.
-    pub fn interrupt_writes(&self, count: u64) {
+    #[cfg(test)]
+    pub(crate) fn interrupt_writes(&self, count: u64) {
         self.state.lock().interrupts = count;
     }
 
@@ -152,17 +155,20 @@ impl MemoryDisk {
     }
 
     /// Flips a bit in the next write.
-    pub fn corrupt_next_write(&self) {
+    #[cfg(test)]
+    pub(crate) fn corrupt_next_write(&self) {
         self.state.lock().corrupt_next_write = true;
     }
 
     /// Makes all directory syncs fail, or succeed again.
-    pub fn fail_folder_syncs(&self, fail: bool) {
+    #[cfg(test)]
+    pub(crate) fn fail_folder_syncs(&self, fail: bool) {
         self.state.lock().fail_folder_syncs = fail;
     }
 
     /// Makes directory syncs succeed without any effect.
-    pub fn ignore_folder_syncs(&self) {
+    #[cfg(test)]
+    pub(crate) fn ignore_folder_syncs(&self) {
         self.state.lock().ignore_folder_syncs = true;
     }
 

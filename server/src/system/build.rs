@@ -7,7 +7,6 @@ use std::sync::OnceLock;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The release of etcd that the etcd API is tested against, and reports as its version.
-#[doc(hidden)]
 pub const ETCD_VERSION: &str = "3.7.4";
 
 /// What the sources of a program were.

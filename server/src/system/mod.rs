@@ -10,7 +10,7 @@ pub mod log_limit;
 pub mod memory;
 pub mod network;
 pub mod ownership;
-pub mod pause;
+pub(crate) mod pause;
 pub(crate) mod platform;
 pub mod random;
 pub mod rotating_file;

@@ -6,7 +6,6 @@
 
 #[cfg_attr(not(feature = "tls"), path = "network/without_tls.rs")]
 pub mod tls;
-#[doc(hidden)]
 pub mod unix;
 
 use std::borrow::Cow;
@@ -59,7 +58,11 @@ pub trait Network: Debug + Send + Sync + 'static {
 /// # Errors
 ///
 /// The operating system's, for instance if the port is in use, even for only one of IPv4 and IPv6.
-pub fn listen_everywhere(network: &dyn Network, port: u16, backlog: u32) -> io::Result<Listener> {
+pub(crate) fn listen_everywhere(
+    network: &dyn Network,
+    port: u16,
+    backlog: u32,
+) -> io::Result<Listener> {
     let all = |ip: IpAddr| network.listen(SocketAddr::new(ip, port), backlog);
     match all(Ipv6Addr::UNSPECIFIED.into()) {
         Err(error) if is_without_ipv6(&error) => all(Ipv4Addr::UNSPECIFIED.into()),
@@ -216,13 +219,8 @@ impl Stream {
     }
 
     /// Sets the options of a connection between servers.
-    pub fn prepare_for_peer(&self) -> io::Result<()> {
-        self.prepare_for_peer_at(Duration::ZERO)
-    }
-
-    /// Like [`Stream::prepare_for_peer`], but allows time for a retransmission at this round-trip
-    /// time.
-    pub(crate) fn prepare_for_peer_at(&self, round_trip: Duration) -> io::Result<()> {
+    /// The limit leaves time for a retransmission at this `round_trip`.
+    pub(crate) fn prepare_for_peer(&self, round_trip: Duration) -> io::Result<()> {
         use rustix::net::sockopt;
 
         let unacknowledged_max = UNACKNOWLEDGED_MAX.max(3 * round_trip);

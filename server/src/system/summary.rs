@@ -63,7 +63,7 @@ impl Summary {
     }
 
     /// 0 without any.
-    pub fn mean(&self) -> f64 {
+    pub(crate) fn mean(&self) -> f64 {
         if self.count == 0 {
             return 0.0;
         }

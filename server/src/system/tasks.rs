@@ -255,7 +255,7 @@ pub async fn blocking<T: Send + 'static>(
 }
 
 /// Whether the caller is a task of a simulated host.
-pub fn is_simulated() -> bool {
+pub(crate) fn is_simulated() -> bool {
     HOST.try_with(|_| ()).is_ok()
 }
 
@@ -267,7 +267,7 @@ pub fn seed_of_this_host() -> Option<u64> {
 
 /// A random number generator for the Raft library, seeded from the simulated host if there is one,
 /// and otherwise from the thread's generator.
-pub fn generator() -> SmallRng {
+pub(crate) fn generator() -> SmallRng {
     HOST.try_with(|host| SmallRng::from_rng(&mut host.shared.inner.lock().seeds))
         .unwrap_or_else(|_| SmallRng::from_rng(&mut rand::rng()))
 }

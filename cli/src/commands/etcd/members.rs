@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate_etcd_files::{StoppedMember, find_wal_dir, is_data_dir};
 use quorate_server::config::{ConfigWarning, FullConfig, Member, Override, Place, Role};
-use quorate_server::membership::bootstrap::contact::discovery::discover;
+use quorate_server::membership::bootstrap::contact::discovery;
 use quorate_server::repair::bootstrap::is_prepared;
 use quorate_server::repair::offline::Folders;
 use quorate_server::storage::DataDir;
@@ -456,7 +456,7 @@ impl Search {
 
     pub(super) async fn once(&self) -> Result<Finding, Failure> {
         let (mut reasons, mut is_running) = (Vec::new(), false);
-        let answers = discover(&self.full.config).await;
+        let answers = discovery::discover(&self.full.config).await;
         let is_listed = |member: &Member| {
             let mut listed = self.full.config.members.iter();
             listed.any(|it| it.addresses == member.addresses)

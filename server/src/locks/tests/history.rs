@@ -25,7 +25,7 @@ struct Scene {
 impl Scene {
     fn replay(&mut self, command: Command) -> Reply {
         self.log.push(command.clone());
-        let (zxid, actor) = (Zxid(command.time_ms), Actor::of(&command.clone().into()));
+        let (zxid, actor) = (Zxid(command.time_ms), Actor::of(&command));
         let applied = self.state.apply(zxid, command);
         let now = Moment {
             time_ms: zxid.0,

@@ -44,6 +44,12 @@ pub(super) struct Directories {
 }
 
 impl Locks {
+    /// Returns the number of handovers in each tracked directory.
+    pub fn handovers(&self, now_ms: i64) -> BTreeMap<Box<str>, u64> {
+        let directories = self.contention(now_ms).0.into_iter();
+        directories.map(|(path, it)| (path, it.handovers)).collect()
+    }
+
     /// Returns the statistics of the tracked directories, and the number of contenders that have queued in others.
     pub(crate) fn contention(&self, now_ms: i64) -> (BTreeMap<Box<str>, Contention>, u64) {
         let directories = &mut self.tracker().directories;

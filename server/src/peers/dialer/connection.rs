@@ -429,7 +429,7 @@ async fn connect_one(target: &Target, address: SocketAddr) -> io::Result<Stream>
     };
     measure(&target.traffic, &connected, begun);
     let stream = connected?;
-    stream.prepare_for_peer_at(target.traffic.round_trip())?;
+    stream.prepare_for_peer(target.traffic.round_trip())?;
     Ok(stream)
 }
 

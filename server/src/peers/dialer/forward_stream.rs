@@ -13,7 +13,7 @@ use crate::peers::wire::{Forward, Kind};
 
 /// An ordered stream of writes to the leader. It uses a single connection, and ends if that is replaced.
 #[derive(Debug)]
-pub struct ForwardStream {
+pub(crate) struct ForwardStream {
     /// Each frame has it as its call number, because the connection may be older than the term.
     term: u64,
     loan: Loan,
@@ -40,7 +40,7 @@ impl ForwardStream {
     /// # Errors
     ///
     /// [`PeerError`]: the leader may have accepted some of the commands.
-    pub async fn send(&mut self, commands: &[Bytes]) -> Result<(), PeerError> {
+    pub(crate) async fn send(&mut self, commands: &[Bytes]) -> Result<(), PeerError> {
         let term = self.term;
         self.loan.ready().await?;
         self.loan
@@ -50,7 +50,7 @@ impl ForwardStream {
 
     /// Resolves when the leader ends the stream or rejects a write, with the reason. After [`PeerError::Failed`], the connection
     /// may still be usable. Cancel safe.
-    pub async fn ended(&mut self) -> PeerError {
+    pub(crate) async fn ended(&mut self) -> PeerError {
         let server = self.loan.host.server;
         let frame = match self.loan.next_frame().await {
             Ok(frame) if frame.kind == Kind::ForwardEnded => frame,

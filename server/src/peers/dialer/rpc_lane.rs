@@ -1,6 +1,6 @@
 //! A lane whose requests are answered in order, for entries and heartbeats.
 //!
-//! [`RpcLane::call`] waits for each response; with [`RpcLane::send`] and [`RpcLane::response`]
+//! With [`RpcLane::send`] and [`RpcLane::response`]
 //! several requests are under way.
 
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::system::tasks;
 ///
 /// A call may be dropped at any time. Its request stays sent, and the response is skipped.
 #[derive(Debug)]
-pub struct RpcLane {
+pub(crate) struct RpcLane {
     link: Arc<Link>,
     id: LaneId,
     ticket: u64,
@@ -65,7 +65,8 @@ impl RpcLane {
     /// # Errors
     ///
     /// [`PeerError`].
-    pub async fn call<Q: Serialize, A: DeserializeOwned>(
+    #[cfg(test)]
+    pub(crate) async fn call<Q: Serialize, A: DeserializeOwned>(
         &mut self,
         kind: Kind,
         message: &Q,
@@ -86,7 +87,11 @@ impl RpcLane {
     /// # Errors
     ///
     /// [`PeerError`].
-    pub async fn send<Q: Serialize>(&mut self, kind: Kind, message: &Q) -> Result<u64, PeerError> {
+    pub(crate) async fn send<Q: Serialize>(
+        &mut self,
+        kind: Kind,
+        message: &Q,
+    ) -> Result<u64, PeerError> {
         self.open().await?;
         let calls = self.calls()?;
         let queued = calls
@@ -108,7 +113,7 @@ impl RpcLane {
     ///
     /// [`PeerError`], also when nothing was sent or received for `patience` plus the measured
     /// round trip. All requests in flight are then given up.
-    pub async fn response<A: DeserializeOwned>(
+    pub(crate) async fn response<A: DeserializeOwned>(
         &mut self,
         expected: Kind,
         patience: Duration,

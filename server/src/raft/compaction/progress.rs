@@ -22,7 +22,7 @@ const LULL_BYTES: u64 = 1 << 20;
 
 /// Counts what was applied since the last snapshot.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     entries_max: u64,
     bytes_max: u64,
     /// The log between two snapshots that the disk can hold.
@@ -46,7 +46,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn new(rules: &CompactionRules) -> Self {
+    pub(crate) fn new(rules: &CompactionRules) -> Self {
         Self {
             entries_max: rules.entries_max,
             bytes_max: rules.log_bytes_max,
@@ -65,7 +65,7 @@ impl Progress {
         }
     }
 
-    pub fn on_applied(&self, entries: u64, bytes: u64) {
+    pub(crate) fn on_applied(&self, entries: u64, bytes: u64) {
         self.entries.fetch_add(entries, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
         if self.is_due(0) {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::storage::Identity;
 
 /// The newest format that this program reads, and the one it writes.
-pub const FORMAT_VERSION: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 1;
 /// The manifest's name in the archive.
 pub(super) const NAME: &str = "backup.json";
 /// The longest one that is read: enough for more segments than any server keeps.

@@ -20,7 +20,7 @@ mod temporary;
 mod tests;
 
 pub use self::archive::{Archive, ArchiveError};
-pub use self::manifest::{FORMAT_VERSION, Manifest, StoredFile};
+pub use self::manifest::Manifest;
 pub use self::reader::Progress;
 pub use self::save::{SaveError, SaveOptions, receive, save, stream};
 pub use self::source::Source;

@@ -16,7 +16,7 @@ const FIRST: EntryId = EntryId { term: 0, index: 0 };
 
 /// An empty state at `zxid` with these members, as if an entry had set them. All founders start
 /// with equal states.
-pub fn first_state(zxid: Zxid, membership: &Membership) -> State {
+pub(crate) fn first_state(zxid: Zxid, membership: &Membership) -> State {
     let mut state = State::new();
     match configuration(membership) {
         Some(configuration) => {

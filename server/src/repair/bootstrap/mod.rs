@@ -26,13 +26,14 @@ pub mod zookeeper_fence;
 
 use quorate_protocol::Zxid;
 
-pub use self::beginning::{begin, first_state};
+pub use self::beginning::begin;
+pub(crate) use self::beginning::first_state;
 pub(crate) use self::beginning::{continue_state, write_first_snapshot, write_snapshot};
 pub use self::first_start::{BootstrapError, has_data, write_bootstrap_marker};
 pub use self::force::{force_new_ensemble, is_prepared};
 pub(crate) use self::renewal::begin_with;
 pub use self::renewal::{
-    End, Holdings, MemberSummary, RecoveredData, RenewError, Renewed, StoreSummary, Terms, renew,
+    End, Holdings, RecoveredData, RenewError, Renewed, StoreSummary, Terms, renew,
 };
 pub use self::undecodable::{LeftOut, OnUndecodable};
 

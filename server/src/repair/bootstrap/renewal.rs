@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use quorate_protocol::Zxid;
 use quorate_state::State;
 
-pub use self::holdings::{End, Holdings, MemberSummary, StoreSummary};
+pub use self::holdings::{End, Holdings, StoreSummary};
 pub use self::recovered::RecoveredData;
 use self::successor::Successor;
 use super::used_zxids::first_unused;

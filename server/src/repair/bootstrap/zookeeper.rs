@@ -93,14 +93,6 @@ pub enum TakeoverError {
         /// The marker file that records the migration.
         mark: PathBuf,
     },
-    /// ZooKeeper has written since an export. [`crate::Server`] handles this by migrating again.
-    #[error("ZooKeeper has run on this server's exported data and written up to zxid {last_zxid}")]
-    WentOn {
-        /// ZooKeeper's last write, as far as known.
-        last_zxid: Zxid,
-        /// The last exported write, if this server did the export.
-        since: Option<Zxid>,
-    },
     /// The two histories have diverged, and an operator must choose one.
     #[error(
         "both ZooKeeper and this server have written since the migration or export: ZooKeeper up to at least \
@@ -593,16 +585,7 @@ pub(crate) fn note_taken_over(
     write_mark(data_dir, &text, first_new)
 }
 
-/// Records that this server's data, up to `last`, is about to be exported to ZooKeeper.
-///
-/// # Errors
-///
-/// [`StorageError`].
-pub fn note_given_back(data_dir: &Path, last: Zxid) -> Result<(), StorageError> {
-    note_exported(data_dir, last, last)
-}
-
-/// Like [`note_given_back`], for a snapshot whose zxid `exported` differs from this server's `last`.
+/// Records that this server's data, up to `last`, is about to be exported to ZooKeeper, in a snapshot with the zxid `exported`.
 ///
 /// # Errors
 ///
@@ -861,7 +844,7 @@ mod tests {
         assert!(matches!(found(), ZookeeperData::None));
         note_taken_over(dir.path(), Zxid(7), Zxid(0x100)).unwrap();
         assert!(matches!(found(), ZookeeperData::None));
-        note_given_back(dir.path(), Zxid(0x107)).unwrap();
+        note_exported(dir.path(), Zxid(0x107), Zxid(0x107)).unwrap();
         assert!(matches!(found(), ZookeeperData::GivenBack));
     }
 
@@ -877,7 +860,7 @@ mod tests {
         assert_eq!(stale.stale_until(), None);
         note_taken_over(dir.path(), Zxid(7), Zxid(0x100)).unwrap();
         assert_eq!(stale.stale_until(), Some(Zxid(0x100)));
-        note_given_back(dir.path(), Zxid(0x107)).unwrap();
+        note_exported(dir.path(), Zxid(0x107), Zxid(0x107)).unwrap();
         assert_eq!(stale.stale_until(), Some(Zxid(0x108)));
     }
 

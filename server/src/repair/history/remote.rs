@@ -34,7 +34,6 @@ pub struct Excerpt {
     pub state: State,
     pub sequel: Sequel,
     /// The long values of the state are stubs.
-    #[doc(hidden)]
     #[serde(default)]
     pub has_digests: bool,
 }

@@ -121,7 +121,7 @@ impl Timeline {
     }
 
     /// Replays the whole history. With `compares`, each snapshot is compared with the replayed state.
-    pub(crate) fn replay_all(
+    pub fn replay_all(
         &self,
         scope: &Scope,
         compares: bool,

@@ -260,13 +260,11 @@ impl Timeline {
     }
 
     /// Like [`Timeline::excerpt`], with stubs in place of long values, unless a replayed write depends on them.
-    #[doc(hidden)]
     pub fn excerpt_with_digests(&self, moment: Moment, top: &str) -> Result<Excerpt, HistoryError> {
         self.excerpt_in(moment, top, &digests_of(top, value_digest))
     }
 
     /// Visits the values that the stubs of [`Timeline::excerpt_with_digests`] stand for, and earlier ones. It holds none of them.
-    #[doc(hidden)]
     pub fn visit_values(
         &self,
         moment: Moment,

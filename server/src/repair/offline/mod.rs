@@ -179,7 +179,7 @@ impl Folders {
     /// # Errors
     ///
     /// Fails if log recovery at startup would fail.
-    pub fn whole_log(&self) -> Result<Outlook, StorageError> {
+    pub(crate) fn whole_log(&self) -> Result<Outlook, StorageError> {
         self.outlook()?.ok_or_else(|| self.no_log())
     }
 

@@ -13,9 +13,9 @@ use std::pin::Pin;
 
 use tokio::sync::{AcquireError, OwnedSemaphorePermit};
 
-pub use self::proposals::{Admission, ProposalBudget};
-pub use self::receive::{LONG_REQUEST_BYTES, ReceiveBudget, Reservation};
-pub use self::send::SendBudget;
+pub(crate) use self::proposals::{Admission, ProposalBudget};
+pub(crate) use self::receive::{LONG_REQUEST_BYTES, ReceiveBudget, Reservation};
+pub(crate) use self::send::SendBudget;
 
 /// A place among those who wait for room. It is kept for as long as this is.
 type Asked =

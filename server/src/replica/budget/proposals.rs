@@ -43,7 +43,7 @@ impl RefUnwindSafe for ProposalBudget {}
 
 /// A connection's place in the line, or its turn.
 #[derive(Default)]
-pub struct Admission {
+pub(crate) struct Admission {
     asked: Option<Asked>,
     turn: Option<OwnedSemaphorePermit>,
 }
@@ -110,7 +110,7 @@ impl ProposalBudget {
 
 impl Admission {
     /// Takes room for a command of `bytes`, or gets in line for it.
-    pub fn take(&mut self, budget: &ProposalBudget, bytes: usize) -> bool {
+    pub(crate) fn take(&mut self, budget: &ProposalBudget, bytes: usize) -> bool {
         if self.asked.is_some() {
             return false;
         }
@@ -148,12 +148,12 @@ impl Admission {
     }
 
     /// Whether a command has to wait.
-    pub fn waits(&self) -> bool {
+    pub(crate) fn waits(&self) -> bool {
         self.asked.is_some()
     }
 
     /// Resolves when its turn has come. Cancel safe: the place in the line is kept.
-    pub async fn turn(&mut self) {
+    pub(crate) async fn turn(&mut self) {
         if let Some(asked) = &mut self.asked {
             let turn = asked.await.ok();
             self.asked = None;
@@ -162,7 +162,7 @@ impl Admission {
     }
 
     /// Gives back what is left of its turn. To be called before the connection waits for anything else.
-    pub fn pass(&mut self) {
+    pub(crate) fn pass(&mut self) {
         self.turn = None;
     }
 }

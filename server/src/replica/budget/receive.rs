@@ -19,7 +19,7 @@ use super::Asked;
 
 /// The size above which a request needs a reservation. Smaller requests fit into a connection's
 /// buffer and have a separate budget.
-pub const LONG_REQUEST_BYTES: usize = 64 * 1024;
+pub(crate) const LONG_REQUEST_BYTES: usize = 64 * 1024;
 
 /// How long a client may hold a reservation while others wait. Even a slow link transfers a
 /// megabyte in this time.
@@ -30,7 +30,7 @@ const PIECE_BYTES: usize = 1024;
 
 /// The receive budget that all connections share.
 #[derive(Debug)]
-pub struct ReceiveBudget {
+pub(crate) struct ReceiveBudget {
     pieces: Arc<Semaphore>,
     pieces_max: usize,
     timeout: Duration,
@@ -38,7 +38,7 @@ pub struct ReceiveBudget {
 
 /// One connection's share of the receive budget.
 #[derive(Default)]
-pub struct Reservation {
+pub(crate) struct Reservation {
     room: Option<Room>,
     /// The pending acquisition, which holds this connection's place in the queue.
     asked: Option<Asked>,
@@ -56,7 +56,7 @@ struct Room {
 }
 
 impl ReceiveBudget {
-    pub fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         let pieces_max = bytes_max.div_ceil(PIECE_BYTES).min(Semaphore::MAX_PERMITS);
         Self {
             pieces: Arc::new(Semaphore::new(pieces_max)),
@@ -85,7 +85,7 @@ impl fmt::Debug for Reservation {
 
 impl Reservation {
     /// Queues a reservation of `bytes`, unless one is already held or queued.
-    pub fn ask(&mut self, budget: &ReceiveBudget, bytes: usize) {
+    pub(crate) fn ask(&mut self, budget: &ReceiveBudget, bytes: usize) {
         if self.room.is_none() && self.asked.is_none() {
             let pieces = bytes.div_ceil(PIECE_BYTES).min(budget.pieces_max);
             let pieces = u32::try_from(pieces).unwrap_or(u32::MAX);
@@ -97,13 +97,13 @@ impl Reservation {
 
     /// Records that a large request was removed from the input buffer. Its reservation is released
     /// once the request is passed on.
-    pub fn on_taken(&mut self) {
+    pub(crate) fn on_taken(&mut self) {
         self.is_taken = true;
     }
 
     /// Releases the reservation if its request was removed from the input buffer and has now been
     /// passed on.
-    pub fn on_sent_on(&mut self) {
+    pub(crate) fn on_sent_on(&mut self) {
         if self.is_taken {
             *self = Self::default();
         }
@@ -114,12 +114,12 @@ impl Reservation {
     }
 
     /// Returns true while the reservation is queued, so that reading must pause.
-    pub fn waits(&self) -> bool {
+    pub(crate) fn waits(&self) -> bool {
         self.asked.is_some()
     }
 
     /// Waits until the queued reservation is granted. Cancel safe: the place in the queue is kept.
-    pub async fn room(&mut self) {
+    pub(crate) async fn room(&mut self) {
         let Some(asked) = &mut self.asked else {
             return;
         };
@@ -133,7 +133,7 @@ impl Reservation {
 
     /// Returns the deadline by which the client must let the reservation be released. The timeout
     /// runs only while the server is waiting for the client, and restarts with each such wait.
-    pub fn overdue(&mut self, is_up_to_the_client: bool) -> Option<Instant> {
+    pub(crate) fn overdue(&mut self, is_up_to_the_client: bool) -> Option<Instant> {
         let room = self.room.as_mut()?;
         if !is_up_to_the_client {
             room.slow_since = None;
@@ -145,7 +145,7 @@ impl Reservation {
 
     /// Returns true if the budget is exhausted, so that this overdue reservation may block other
     /// clients. Restarts the timeout.
-    pub fn is_in_the_way(&mut self, budget: &ReceiveBudget) -> bool {
+    pub(crate) fn is_in_the_way(&mut self, budget: &ReceiveBudget) -> bool {
         if let Some(room) = &mut self.room {
             room.slow_since = None;
         }

@@ -31,7 +31,7 @@ impl SendBudget {
     }
 
     /// Whether there is no room for large answers.
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.bytes.load(Relaxed) >= self.bytes_max
     }
 

@@ -38,7 +38,7 @@ use crate::replica::budget::SendBudget;
 use crate::traffic::Account;
 use crate::traffic::namespaces::{Target, UncountedWrite};
 
-pub use self::pending::{LocalReply, PendingReplies, PendingReply};
+pub(crate) use self::pending::{LocalReply, PendingReplies, PendingReply};
 pub use self::request::LocalRequest;
 pub use crate::metrics::{Disconnect, OutOfService};
 
@@ -151,7 +151,7 @@ pub enum End {
 
 /// Per-connection statistics, as reported by the `cons` command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConnectionStats {
+pub(crate) struct ConnectionStats {
     pub received: u64,
     pub sent: u64,
     pub last_op: Option<OpCode>,
@@ -212,7 +212,7 @@ impl Outbox {
         self.peer
     }
 
-    pub fn established_ms(&self) -> i64 {
+    pub(crate) fn established_ms(&self) -> i64 {
         self.established_ms
     }
 
@@ -273,7 +273,7 @@ impl Outbox {
     }
 
     /// Returns the reason if the connection must close without flushing its output.
-    pub fn cut_for(&self) -> Option<Disconnect> {
+    pub(crate) fn cut_for(&self) -> Option<Disconnect> {
         match self.lock().end {
             Some(End::AtOnce(reason)) => Some(reason),
             _ => None,
@@ -286,7 +286,7 @@ impl Inner {
         &self.identities
     }
 
-    pub fn set_identities(&mut self, identities: Arc<[Id]>) {
+    pub(crate) fn set_identities(&mut self, identities: Arc<[Id]>) {
         self.identities = identities;
     }
 
@@ -294,29 +294,29 @@ impl Inner {
         self.session
     }
 
-    pub fn set_session(&mut self, session: OpenSession) {
+    pub(crate) fn set_session(&mut self, session: OpenSession) {
         self.session = Some(session);
     }
 
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.is_read_only
     }
 
-    pub fn set_read_only(&mut self) {
+    pub(crate) fn set_read_only(&mut self) {
         self.is_read_only = true;
     }
 
-    pub fn stats(&self) -> &ConnectionStats {
+    pub(crate) fn stats(&self) -> &ConnectionStats {
         &self.stats
     }
 
-    pub fn reset_stats(&mut self) {
+    pub(crate) fn reset_stats(&mut self) {
         self.stats = ConnectionStats::default();
     }
 
     /// Returns true if the backlog is large enough to stop reading requests and to postpone replies
     /// that can wait.
-    pub fn is_congested(&self) -> bool {
+    pub(crate) fn is_congested(&self) -> bool {
         self.frames.len() > self.bytes_max / CONGESTED_SHARE
     }
 
@@ -342,15 +342,9 @@ impl Inner {
     }
 
     /// Returns true if the first pending reply can be queued now.
-    pub fn has_ready_reply(&self) -> bool {
+    pub(crate) fn has_ready_reply(&self) -> bool {
         let must_wait = self.pending.was_put_back() && self.send_budget.is_short();
         self.pending.ready().is_some() && !self.holds_back_replies() && !must_wait
-    }
-
-    /// Returns true if a reply of size `bytes` must wait for send budget. A reply never waits if a
-    /// later write is in flight, because it must not reflect that write.
-    pub fn has_no_room_for(&self, bytes: impl FnOnce() -> usize) -> bool {
-        self.is_short() && !self.pending.has_writes() && bytes() > SMALL_REPLY_BYTES
     }
 
     /// Returns true if the budget of all connections is used up.
@@ -385,7 +379,7 @@ impl Inner {
     }
 
     /// Records that `bytes` of the taken output have been sent.
-    pub fn on_sent(&mut self, bytes: usize) {
+    pub(crate) fn on_sent(&mut self, bytes: usize) {
         // The response to a four-letter word is sent without being queued here.
         let bytes = bytes.min(self.unsent);
         self.unsent -= bytes;
@@ -393,19 +387,19 @@ impl Inner {
     }
 
     /// Records that the reply to a write that arrived at `since_us` is queued.
-    pub fn note_unsent_write(&mut self, since_us: u64) {
+    pub(crate) fn note_unsent_write(&mut self, since_us: u64) {
         self.queued_since_us.get_or_insert(since_us);
     }
 
     /// Returns the arrival time of the oldest write whose reply was in the taken output. Call this
     /// once that output has been sent.
-    pub fn take_sent_write(&mut self) -> Option<u64> {
+    pub(crate) fn take_sent_write(&mut self) -> Option<u64> {
         self.taken_since_us.take()
     }
 
     /// Removes the first pending reply if it is ready. Leaves it queued if it is heavy, or if
     /// backpressure applies and no later write is in flight.
-    pub fn pop_ready_or_park(&mut self) -> Option<LocalReply> {
+    pub(crate) fn pop_ready_or_park(&mut self) -> Option<LocalReply> {
         let is_heavy = self.pending.ready()?.is_heavy;
         let can_wait = self.holds_back_replies() && !self.pending.has_writes();
         match is_heavy || can_wait {
@@ -434,7 +428,7 @@ impl Inner {
         }
     }
 
-    pub fn count_received(&mut self, op: Option<OpCode>, xid: Xid) {
+    pub(crate) fn count_received(&mut self, op: Option<OpCode>, xid: Xid) {
         self.stats.received += 1;
         self.stats.last_op = op;
         self.stats.last_xid = xid.0;
@@ -442,7 +436,7 @@ impl Inner {
 
     /// Marks the connection as ending. The first reason is kept, since later ones are its
     /// consequences, unless `end` closes the connection sooner.
-    pub fn end_with(&mut self, end: End) {
+    pub(crate) fn end_with(&mut self, end: End) {
         let is_more_urgent = match (&self.end, end) {
             (None, _) => true,
             (Some(End::AfterAnswers(_)), end) => !matches!(end, End::AfterAnswers(_)),
@@ -463,16 +457,17 @@ impl Inner {
         self.end_with(End::AfterAnswers(reason));
     }
 
-    pub fn is_ending(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_ending(&self) -> bool {
         self.end.is_some()
     }
 
-    pub fn push_connect_response(&mut self, response: &ConnectResponse) -> usize {
+    pub(crate) fn push_connect_response(&mut self, response: &ConnectResponse) -> usize {
         self.push(|out| response.encode(out))
     }
 
     /// Queues a reply and returns its length in bytes. A ping's xid is always -2.
-    pub fn push_reply(
+    pub(crate) fn push_reply(
         &mut self,
         xid: Xid,
         zxid: Zxid,
@@ -507,27 +502,27 @@ impl Inner {
 
     /// Queues the rejection of a SASL token. Unlike other error replies it has a body, a null
     /// token, because the Java client reads one.
-    pub fn push_sasl_refusal(&mut self, xid: Xid, error: ErrorCode) -> usize {
+    pub(crate) fn push_sasl_refusal(&mut self, xid: Xid, error: ErrorCode) -> usize {
         let (zxid, err) = (Zxid::ZERO, error.code());
         self.push_with_header(ReplyHeader { xid, zxid, err }, |out| {
             Response::Sasl(None).encode(out)
         })
     }
 
-    pub fn push_event(&mut self, zxid: Zxid, kind: EventType, path: &str) -> usize {
+    pub(crate) fn push_event(&mut self, zxid: Zxid, kind: EventType, path: &str) -> usize {
         self.push(|out| encode_event(zxid, kind, path, out))
     }
 
     /// Like [`Inner::push_event`], for an event that [`encode_event`] has encoded once for all
     /// recipients.
-    pub fn push_encoded_event(&mut self, event: &[u8]) -> usize {
+    pub(crate) fn push_encoded_event(&mut self, event: &[u8]) -> usize {
         self.push(|out| {
             out.extend_from_slice(event);
             Ok(())
         })
     }
 
-    pub fn count_answered(&mut self, since_us: u64, now_us: u64) -> u64 {
+    pub(crate) fn count_answered(&mut self, since_us: u64, now_us: u64) -> u64 {
         let latency = now_us.saturating_sub(since_us);
         let stats = &mut self.stats;
         stats.last_response_us = now_us;
@@ -576,7 +571,7 @@ impl Drop for Inner {
 }
 
 /// Encodes a watch event. The encoding is the same for every recipient.
-pub fn encode_event(
+pub(crate) fn encode_event(
     zxid: Zxid,
     kind: EventType,
     path: &str,

@@ -163,7 +163,7 @@ impl PendingReplies {
     }
 
     /// Removes and returns the first reply if it is local and not deferred.
-    pub fn pop_ready(&mut self) -> Option<LocalReply> {
+    pub(crate) fn pop_ready(&mut self) -> Option<LocalReply> {
         self.ready()?;
         match self.pop() {
             Some(PendingReply::Local(reply)) => Some(reply),
@@ -183,7 +183,7 @@ impl PendingReplies {
 
     /// Returns true if the first reply was postponed because other clients' unread replies had
     /// exhausted the send budget.
-    pub fn was_put_back(&self) -> bool {
+    pub(crate) fn was_put_back(&self) -> bool {
         self.was_put_back
     }
 
@@ -232,12 +232,12 @@ impl PendingReplies {
     }
 
     /// Returns true if a reply to a write is pending.
-    pub fn has_writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         self.queue.iter().any(PendingReply::is_write)
     }
 
     /// Returns true if a pending write precedes the deferred reply `ticket`.
-    pub fn has_writes_before(&self, ticket: u64) -> bool {
+    pub(crate) fn has_writes_before(&self, ticket: u64) -> bool {
         let before = self.queue.iter();
         before
             .take_while(|reply| !reply.is_deferred(ticket))
@@ -246,7 +246,7 @@ impl PendingReplies {
 
     /// Returns true if new writes must wait, because an earlier pending reply could otherwise
     /// reflect them.
-    pub fn holds_writes(&self) -> bool {
+    pub(crate) fn holds_writes(&self) -> bool {
         self.deferred > 0 || self.heavy > 0 || self.ready().is_some()
     }
 }

@@ -46,7 +46,7 @@ impl LocalRequest {
     /// Whether giving it can take milliseconds though little was asked and little is answered. Such an
     /// answer is never given while a command is applied: whoever waits for it would keep all others
     /// waiting.
-    pub fn is_heavy(&self) -> bool {
+    pub(crate) fn is_heavy(&self) -> bool {
         matches!(
             self,
             Self::SetWatches(_)
@@ -62,7 +62,7 @@ impl LocalRequest {
     }
 
     /// Whether its answer may be much longer than what was asked.
-    pub fn may_be_large(&self) -> bool {
+    pub(crate) fn may_be_large(&self) -> bool {
         matches!(
             self,
             Self::Read {
@@ -78,7 +78,7 @@ impl LocalRequest {
         )
     }
 
-    pub fn touches_watches(&self) -> bool {
+    pub(crate) fn touches_watches(&self) -> bool {
         match self {
             Self::Read { watch, .. } => *watch,
             Self::Known(_)

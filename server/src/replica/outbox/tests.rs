@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use quorate_protocol::{ErrorCode, EventType, OpCode, Response, Xid, Zxid};
 use quorate_state::Query;
 
-use super::{Disconnect, End, LocalReply, LocalRequest, Outbox, PendingReply, SMALL_REPLY_BYTES};
+use super::{Disconnect, End, LocalReply, LocalRequest, Outbox, PendingReply};
 use crate::replica::budget::SendBudget;
 
 const BYTES_MAX: usize = 1000;
@@ -141,8 +141,6 @@ fn a_large_answer_waits_for_others_to_read_theirs_and_a_small_one_does_not() {
         unreachable!("it is one");
     };
     let mut inner = other.lock();
-    assert!(!inner.has_no_room_for(|| SMALL_REPLY_BYTES));
-    assert!(inner.has_no_room_for(|| SMALL_REPLY_BYTES + 1));
     inner.pending.put_back(large);
     assert!(inner.pending.was_put_back() && !inner.has_ready_reply());
     assert!(inner.pending.holds_writes());

@@ -257,7 +257,7 @@ impl Client {
             action,
         };
         self.sequence += 1;
-        let draft = self.log.draft(1, zxid, &command.clone().into());
+        let draft = self.log.draft(1, zxid, &command);
         let applied = self.state.apply(zxid, command);
         if let Some(draft) = draft {
             self.log.add_applied(draft, zxid, &applied);

@@ -7,7 +7,7 @@
 
 pub mod certificate;
 mod digest_md5;
-pub mod failures;
+pub(crate) mod failures;
 #[cfg_attr(not(feature = "kerberos"), path = "without_kerberos.rs")]
 pub(crate) mod kerberos;
 pub(crate) mod sasl;
@@ -42,7 +42,7 @@ pub struct Authentication {
 
 /// The result of an accepted `auth` request.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Proved {
+pub(crate) struct Proved {
     pub identities: Vec<Id>,
     /// True if the client gave the superuser's name with a wrong password.
     pub was_wrong_superuser: bool,
@@ -85,7 +85,7 @@ impl Authentication {
     /// # Errors
     ///
     /// [`Refused`], after which the connection is closed.
-    pub fn prove(
+    pub(crate) fn prove(
         &self,
         scheme: Option<&str>,
         credentials: &[u8],
@@ -130,7 +130,7 @@ impl Authentication {
     }
 
     /// Returns the identities of a user who has authenticated with SASL.
-    pub fn sasl_identities(&self, user: String) -> Vec<Id> {
+    pub(crate) fn sasl_identities(&self, user: String) -> Vec<Id> {
         let is_super = self.sasl_superusers.contains(&user);
         let superuser = is_super.then(Id::superuser);
         [Id::new("sasl", user)]
@@ -144,7 +144,7 @@ impl Authentication {
     /// The result is empty if the certificate has no subject or, with `ssl.clientIdentity=uri`,
     /// does not have exactly one URI name. All such certificates would otherwise share one
     /// identity.
-    pub fn certificate_identities(&self, certificate: &[u8]) -> Vec<Id> {
+    pub(crate) fn certificate_identities(&self, certificate: &[u8]) -> Vec<Id> {
         let subject = match self.identifies_by_uri {
             true => certificate::uri_identity(certificate),
             false => certificate::subject_of(certificate).filter(|subject| !subject.is_empty()),
@@ -159,7 +159,6 @@ impl Authentication {
     }
 
     /// Returns the etcd user of a verified certificate that has `common_name`.
-    #[doc(hidden)]
     pub fn etcd_user(&self, certificate: &[u8], common_name: Option<String>) -> Option<String> {
         match self.identifies_by_uri {
             true => crate::security::tls::uri_of(certificate),
@@ -167,12 +166,12 @@ impl Authentication {
         }
     }
 
-    pub fn digest_disabled(&self) -> bool {
+    pub(crate) fn digest_disabled(&self) -> bool {
         self.digest_disabled
     }
 
     /// Returns true if a client with these identities is allowed to send requests.
-    pub fn lets_in(&self, identities: &[Id]) -> bool {
+    pub(crate) fn lets_in(&self, identities: &[Id]) -> bool {
         self.required_schemes.is_empty()
             || identities
                 .iter()
@@ -186,12 +185,12 @@ impl Authentication {
     }
 
     /// Returns true if SASL is one of the required schemes.
-    pub fn requires_sasl(&self) -> bool {
+    pub(crate) fn requires_sasl(&self) -> bool {
         self.required_schemes.contains("sasl")
     }
 
     /// Returns true if a client that fails SASL authentication may stay connected, unauthenticated.
-    pub fn tolerates_sasl_failures(&self) -> bool {
+    pub(crate) fn tolerates_sasl_failures(&self) -> bool {
         self.sasl_failures_allowed && !self.requires_sasl()
     }
 }

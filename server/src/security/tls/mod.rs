@@ -38,13 +38,14 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{self, SupportedCipherSuite};
 
-pub use self::error::{Role, StoreFault, TlsError};
+pub use self::error::Role;
+pub(crate) use self::error::TlsError;
 pub(crate) use self::http::HttpTls;
 use self::in_force::InForce;
 pub(crate) use self::own::Addresses;
-pub use self::peers::PeerTls;
+pub(crate) use self::peers::PeerTls;
 pub(crate) use self::ports::CredentialSet;
-pub use self::ports::ServerTls;
+pub(crate) use self::ports::ServerTls;
 use self::revocation::Revocations;
 use self::slot::Stores;
 pub use self::watch::follow;
@@ -194,7 +195,7 @@ impl Credentials {
 
     /// Returns the earliest renewal deadline of this server's certificates in Unix seconds, for a
     /// metric.
-    pub fn renewal_due_at(&self) -> Option<i64> {
+    pub(crate) fn renewal_due_at(&self) -> Option<i64> {
         self.in_force
             .lock()
             .lives

@@ -64,11 +64,6 @@ impl ServerTls {
     pub fn expires_at(&self) -> Option<i64> {
         self.with(&HttpTls::default()).expires_at()
     }
-
-    /// When the first certificate should have been renewed, in seconds since 1970.
-    pub fn renewal_due_at(&self) -> Option<i64> {
-        self.with(&HttpTls::default()).renewal_due_at()
-    }
 }
 
 /// The credentials of several ports.

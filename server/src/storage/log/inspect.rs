@@ -185,7 +185,7 @@ pub(crate) fn written(
 /// # Errors
 ///
 /// The directory cannot be read.
-pub fn first_with_contents(
+pub(crate) fn first_with_contents(
     disk: &dyn Disk,
     folder: &Path,
 ) -> Result<Option<PathBuf>, StorageError> {

@@ -50,9 +50,9 @@ pub(crate) use reserve::RESERVE_FILE;
 use reserve::Reserve;
 use segment::SEGMENT_HEADER;
 pub(crate) use segment::{Segment, is_file_of_log, remove_if_there};
-pub use selection::Selection;
+pub(crate) use selection::Selection;
 use signal::Signal;
-pub use stored::StoredLog;
+pub(crate) use stored::StoredLog;
 use view::{Run, View};
 
 /// Error text for a log without an identity file. The usual cause is a wrong or unmounted
@@ -66,7 +66,7 @@ pub(crate) const LOG_GONE: &str = "this server has data, but its log is not in t
      default /datalog)";
 
 /// Maximum payload size of an entry. Fits easily in 32 bits; client requests are far smaller.
-pub const ENTRY_BYTES_MAX: usize = 256 << 20;
+pub(crate) const ENTRY_BYTES_MAX: usize = 256 << 20;
 
 /// Called once, from any thread, when the log has failed. The server must exit.
 pub type FatalHook = Arc<dyn Fn(&StorageError) + Send + Sync>;
@@ -145,7 +145,7 @@ pub struct LogState {
 
 /// Statistics of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogStats {
+pub(crate) struct LogStats {
     /// Batches made durable since startup.
     pub batches: u64,
     /// The bytes of these batches on disk.
@@ -335,7 +335,7 @@ impl Log {
     }
 
     /// Waits until the queue is shorter than its bound. Call it before [`Log::append`].
-    pub async fn wait_for_room(&self) -> Result<(), StorageError> {
+    pub(crate) async fn wait_for_room(&self) -> Result<(), StorageError> {
         loop {
             let notified = self.shared.room.notified();
             tokio::pin!(notified);
@@ -420,7 +420,7 @@ impl Log {
     }
 
     /// Returns the current statistics.
-    pub fn stats(&self) -> LogStats {
+    pub(crate) fn stats(&self) -> LogStats {
         let inner = self.shared.inner.lock();
         // Waiting for disk space is not a stuck disk, and a restart would not help.
         let waits_for_room = inner.lacks_room || inner.starved && inner.full.is_some();
@@ -444,7 +444,7 @@ impl Log {
     }
 
     /// Returns true if the log contains this entry and it is durable.
-    pub fn is_durable(&self, id: EntryId) -> bool {
+    pub(crate) fn is_durable(&self, id: EntryId) -> bool {
         self.shared.inner.lock().view.is_durable(id)
     }
 
@@ -454,7 +454,7 @@ impl Log {
     }
 
     /// Records that entries below `index` were applied, so that they can be evicted from the cache.
-    pub fn note_applied(&self, index: u64) {
+    pub(crate) fn note_applied(&self, index: u64) {
         let mut inner = self.shared.inner.lock();
         inner.view.set_applied_next(index);
         let forgotten = inner.view.forget_read();
@@ -494,12 +494,12 @@ impl Log {
 
     /// Whether to accept new writes: `false` while the disk has no space for another segment and
     /// the current one is nearly full. Accepted writes have their space.
-    pub fn has_space(&self) -> bool {
+    pub(crate) fn has_space(&self) -> bool {
         *self.shared.space.borrow()
     }
 
     /// Notifies of changes of [`Log::has_space`].
-    pub fn space(&self) -> watch::Receiver<bool> {
+    pub(crate) fn space(&self) -> watch::Receiver<bool> {
         self.shared.space.subscribe()
     }
 

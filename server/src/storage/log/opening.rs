@@ -58,7 +58,7 @@ impl Log {
 
     /// As [`Log::open`], with a last check before anything on disk is changed. The check receives
     /// the last purged entry, as everything up to there has to come from a snapshot.
-    pub fn open_after<T>(
+    pub(crate) fn open_after<T>(
         disk: Arc<dyn Disk>,
         folder: &Path,
         identity: Identity,

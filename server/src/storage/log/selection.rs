@@ -38,7 +38,7 @@ impl Selection {
     }
 
     /// Whether [`Selection::read`] needs no disk access.
-    pub fn is_in_memory(&self) -> bool {
+    pub(crate) fn is_in_memory(&self) -> bool {
         self.on_disk.is_empty()
     }
 

@@ -23,12 +23,9 @@ use parking_lot::Mutex;
 use super::StorageError;
 use super::file::{Disk, File, write_all_at};
 use super::log::{EntryId, RESERVE_FILE};
-pub use format::SnapshotReader;
+pub(crate) use format::SnapshotReader;
 pub(crate) use format::check_blocks;
 use format::{BlockWriter, Summary};
-
-/// The number of snapshots to keep, including the newest: if one is damaged there is another.
-pub const SNAPSHOTS_KEPT: usize = 3;
 
 const PREFIX: &str = "snapshot-";
 const SUFFIX: &str = ".snap";
@@ -171,7 +168,7 @@ impl SnapshotStore {
     /// The newest snapshot, after a complete check. If it is damaged, an older one is used only if
     /// the log continues from there, which `covered` decides (`None`: from the very beginning).
     /// Otherwise the damage is the error.
-    pub fn open_latest(
+    pub(crate) fn open_latest(
         &self,
         covered: impl Fn(Option<EntryId>) -> bool,
     ) -> Result<Option<SnapshotFile>, StorageError> {
@@ -200,7 +197,7 @@ impl SnapshotStore {
     }
 
     /// The newest snapshot that this process has written or read completely.
-    pub fn newest_verified(&self) -> Result<Option<SnapshotFile>, StorageError> {
+    pub(crate) fn newest_verified(&self) -> Result<Option<SnapshotFile>, StorageError> {
         self.newest_verified_up_to(u64::MAX)
     }
 

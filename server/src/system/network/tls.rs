@@ -13,11 +13,12 @@ use parking_lot::Mutex;
 use rustix::net::Shutdown;
 use tokio::io::ReadBuf;
 use tokio::net::TcpStream;
+pub use tokio_rustls::rustls::ClientConfig;
+pub(crate) use tokio_rustls::rustls::ServerConfig;
 pub use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{
     self, AlertDescription, ClientConnection, Connection, ServerConnection,
 };
-pub use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
 /// The first byte of a TLS handshake. As the first byte of a frame's length it would announce 369 MB.
 const HANDSHAKE: u8 = 0x16;

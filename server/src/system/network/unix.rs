@@ -100,7 +100,11 @@ mod tests {
         let listening = Acceptor::unix(&path).unwrap();
         let error = Acceptor::unix(&path).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AddrInUse);
-        connect(&path).await.unwrap().prepare_for_peer().unwrap();
+        connect(&path)
+            .await
+            .unwrap()
+            .prepare_for_peer(std::time::Duration::ZERO)
+            .unwrap();
         drop(listening);
         assert!(!path.exists());
 

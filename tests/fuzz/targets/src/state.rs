@@ -14,21 +14,21 @@ use quorate_server::clients::dispatch::{Route, route};
 use quorate_server::replica::outbox::LocalRequest;
 use quorate_state::{
     Action, Applied, Change, ChangeKind, Command, Configuration, Connection, Origin, Query, Reader,
-    Rules, SessionEvent, State, WatchKind, WatchTable, WatcherType, Write, internal, rearm,
+    Rules, SessionEvent, State, WatchKind, WatchTable, WatcherType, Write, rearm,
 };
 
 use crate::cursor::Cursor;
 
 /// An entry of the log.
 pub fn command(stored: &[u8]) {
-    let Ok(command) = internal::Command::decode(stored) else {
+    let Ok(command) = Command::decode(stored) else {
         return;
     };
     let again = command
         .encode(stored.len())
         .expect("what was decoded encodes");
     assert_eq!(
-        internal::Command::decode(&again).expect("what was encoded decodes"),
+        Command::decode(&again).expect("what was encoded decodes"),
         command
     );
 }

@@ -275,7 +275,7 @@ fn locks(server: &Node, sheet: &mut Sheet) {
         "1 if a lock has several holders because their libraries do not wait for each other.",
         worst_locks(conflicts.iter().map(|path| (&**path, 1))),
     );
-    let numbers = server.metrics.lock_directories.numbers();
+    let numbers = &server.metrics.sequence_numbers;
     let left = server
         .replica
         .inspect(|state| numbers.left(|directory| state.sequence_counter(directory)));

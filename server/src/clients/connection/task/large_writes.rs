@@ -78,7 +78,7 @@ impl Connection {
             server.replica.inspect(|it| it.sequence_counter(path))
         })?;
         if let Reason::Exhausted(directory) = &found.reason {
-            let numbers = server.metrics.lock_directories.numbers();
+            let numbers = &server.metrics.sequence_numbers;
             numbers.on_nearly_full(directory);
         }
         Some(found)

@@ -86,7 +86,7 @@ pub enum Misfit {
 
 /// Generates an incarnation number: the time, so that newer data has a higher number, and 20 random
 /// bits for uniqueness.
-pub fn draw_incarnation(clock: &dyn Clock, randomness: &dyn Randomness) -> u64 {
+pub(crate) fn draw_incarnation(clock: &dyn Clock, randomness: &dyn Randomness) -> u64 {
     const RANDOM_BITS: u32 = 20;
     let mut random = [0; 4];
     randomness.fill(&mut random);

@@ -7,7 +7,7 @@ pub(crate) mod etcd_history;
 pub(crate) mod evidence;
 pub(crate) mod exchange;
 pub(crate) mod explain;
-pub mod formation;
+pub(crate) mod formation;
 pub(crate) mod rivals;
 pub(crate) mod rollback;
 mod standalone;

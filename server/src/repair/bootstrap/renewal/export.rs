@@ -71,7 +71,6 @@ impl RecoveredData {
     /// # Errors
     ///
     /// The files cannot be read.
-    #[doc(hidden)]
     pub fn is_unstarted_member(&self, folders: &Folders) -> Result<bool, StorageError> {
         let origin = folders.origin().and_then(Origin::from_stored);
         Ok(origin.is_some_and(|it| it.kind == Kind::Backup)
@@ -81,7 +80,6 @@ impl RecoveredData {
 
     /// The highest zxid that a client can have seen. Every entry counts, such as a session or a refused request, except for
     /// the empty ones at the end.
-    #[doc(hidden)]
     pub fn last_change(&self) -> Zxid {
         match self.last_change > Zxid::ZERO {
             true => self.last_change,

@@ -283,14 +283,8 @@ impl RecoveredData {
     }
 
     /// Makes a new ensemble from these data begin above `zxid`.
-    #[doc(hidden)]
     pub fn raise_zxid(&mut self, zxid: Zxid) {
         self.state.skip(self.state.last_zxid().max(zxid));
-    }
-
-    /// The contents.
-    pub fn into_state(self) -> State {
-        self.state
     }
 
     /// Ends all sessions and deletes their ephemerals, as if they had expired. Any lease may have lost a key, so none can be renewed.

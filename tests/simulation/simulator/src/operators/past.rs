@@ -2,6 +2,7 @@
 
 use quorate_protocol::Zxid;
 use quorate_server::repair::history::{HistoryError, Moment, Timeline};
+use quorate_state::Scope;
 
 use super::books::Books;
 use super::machine::Machine;
@@ -31,8 +32,9 @@ pub(super) fn check(machine: &Machine, books: &Books, choice: u64) -> Result<(),
         timeline => timeline.map_err(|error| failed(&error))?,
     };
     let mut retained = Vec::new();
-    let replayed =
-        timeline.replay(|zxid, _, _, _| retained.extend(Some(zxid).filter(|it| *it <= applied)));
+    let replayed = timeline.replay_all(&Scope::All, false, &mut |zxid, _, _, _, _| {
+        retained.extend(Some(zxid).filter(|it| *it <= applied));
+    });
     replayed.map_err(|error| failed(&error))?;
     let place = choice
         .checked_rem(retained.len() as u64)

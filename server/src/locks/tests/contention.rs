@@ -1,19 +1,23 @@
+//! The contention statistics of lock directories.
+
 use std::sync::Arc;
 
 use quorate_protocol::request::{Create, Delete};
 use quorate_protocol::{AclEntry, Password, SessionId, Zxid};
 use quorate_state::{Action, Command, Connection, Origin, Reply, Rules, State, Write};
 
-use super::*;
-use crate::locks::Contention;
+use crate::locks::observe::{Actor, Moment, Step};
+use crate::locks::{Contention, Locks};
 use crate::metrics::creates_sequential;
+use crate::metrics::sequential::SequenceNumbers;
 
 /// A state with one session, and its lock directories.
 struct Scene {
     state: State,
     session: SessionId,
     sequence: u64,
-    locks: LockDirectories,
+    locks: Locks,
+    numbers: SequenceNumbers,
     now_ms: i64,
     is_new: bool,
 }
@@ -24,7 +28,8 @@ impl Scene {
             state: State::new(),
             session: SessionId::new(1).unwrap(),
             sequence: 0,
-            locks: LockDirectories::new(max),
+            locks: Locks::new(usize::MAX, max),
+            numbers: SequenceNumbers::default(),
             now_ms: 0,
             is_new: true,
         };
@@ -63,8 +68,11 @@ impl Scene {
             time_ms: self.now_ms,
             is_new: self.is_new,
         };
-        self.locks
-            .on_changes(changes, is_sequential, &self.state, now);
+        if is_sequential {
+            self.numbers.on_changes(changes);
+        }
+        let step = Step::of_command((Actor::Server, now), changes, None, &self.state, usize::MAX);
+        self.locks.apply(self.locks.tracker(), step);
         applied.reply
     }
 
@@ -104,7 +112,7 @@ impl Scene {
     }
 
     fn seen(&self, path: &str) -> Option<Contention> {
-        self.locks.locks().contention(self.now_ms).0.remove(path)
+        self.locks.contention(self.now_ms).0.remove(path)
     }
 }
 
@@ -183,7 +191,7 @@ fn queues_timestamps_and_other_numbers_are_no_contenders() {
         scene.create(path, flags);
     }
     assert_eq!(scene.seen("/queue"), None);
-    let left = scene.locks.numbers().left(|_| None);
+    let left = scene.numbers.left(|_| None);
     assert_eq!(left.numbers, u64::try_from(i32::MAX).unwrap() - 1);
 }
 
@@ -197,7 +205,7 @@ fn there_are_never_more_directories_than_allowed_and_idle_ones_make_room() {
     scene.contend("/b/n_");
     scene.contend("/b/n_");
     assert_eq!(scene.seen("/b"), None);
-    assert_eq!(scene.locks.locks().contention(0).1, 1);
+    assert_eq!(scene.locks.contention(0).1, 1);
     for contender in in_a {
         scene.delete(&contender);
     }
@@ -213,7 +221,7 @@ fn nothing_is_followed_where_that_is_turned_off() {
     scene.create("/lock", 0);
     scene.contend("/lock/n_");
     scene.contend("/lock/n_");
-    assert!(scene.locks.locks().contention(0).0.is_empty());
+    assert!(scene.locks.contention(0).0.is_empty());
 }
 
 #[test]
@@ -227,7 +235,7 @@ fn replayed_commands_change_the_queue_but_not_the_counters() {
     assert_eq!((seen.contenders, seen.handovers), (2, 0));
     scene.is_new = true;
     scene.delete(&second);
-    assert_eq!(scene.locks.handovers(0)["/lock"], 1);
+    assert_eq!(scene.seen("/lock").unwrap().handovers, 1);
 }
 
 #[test]
@@ -236,7 +244,8 @@ fn contenders_of_a_replaced_state_are_counted() {
     scene.create("/lock", 0);
     let [first, ..] = ["/lock/n_"; 3].map(|prefix| scene.contend(prefix));
     scene.delete(&first);
-    scene.locks.clear();
+    scene.locks.reset_contention();
+    scene.locks.rebuild(&scene.state);
     scene.create("/other", 0);
     let seen = scene.seen("/lock").unwrap();
     assert_eq!((seen.contenders, seen.handovers), (2, 0));
@@ -255,5 +264,5 @@ fn a_semaphore_is_tracked_by_the_directory_of_its_queue_without_its_permits() {
     scene.delete(&first);
     let seen = scene.seen("/sem/locks").unwrap();
     assert_eq!((seen.contenders, seen.handovers, seen.waited_ms), (1, 1, 7));
-    assert_eq!(scene.locks.handovers(7).len(), 1);
+    assert_eq!(scene.locks.contention(7).0.len(), 1);
 }
