@@ -6,8 +6,7 @@ use super::raw::RawSettings;
 
 const SUPERUSER: &str = "X509AuthenticationProvider.superUser";
 const STAGES: &str = "the peer port now also accepts certificates that are valid only for clients, so it must not trust your \
-     applications' CA; Quorate 0.4.0 and earlier ignore this key and may be unable to connect with this server, so remove the \
-     line until all servers are upgraded";
+     applications' CA";
 
 pub(super) fn warnings(config: &Config, set: &RawSettings) -> Vec<ConfigWarning> {
     let mut warnings = Vec::new();
@@ -21,8 +20,8 @@ pub(super) fn warnings(config: &Config, set: &RawSettings) -> Vec<ConfigWarning>
     {
         warn(
             "ssl.server.trustStore.location",
-            "only this store verifies clients, whereas Quorate 0.4.0 and earlier used ssl.trustStore.location: check that it \
-             has the CAs of all clients, and then remove ssl.trustStore.location",
+            "only this store verifies clients, not ssl.trustStore.location: check that it has the CAs of all \
+             clients, and then remove ssl.trustStore.location",
         );
     }
     if let Some(peers) = &config.tls.peers {

@@ -535,8 +535,8 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("quorate.linearizableReads", Switch, "false",
             "With `true`, every read waits until a quorum confirms that the server is up to date."),
         key("quorate.extendedWrites", Switch, "true",
-            "`false` on any server disables, for the whole ensemble, the [extended writes that earlier releases \
-             cannot apply](extensions.md#upgrading). That server also writes a snapshot when it shuts down."),
+            "`false` on any server disables [extended writes](extensions.md#extended-writes) for the whole \
+             ensemble. That server also writes a snapshot when it shuts down."),
         key("extendedTypesEnabled", Switch, "true", "`false` disables TTL znodes."),
         key("znode.container.checkIntervalMs", Number(1, I32_MAX), "60000",
             "Milliseconds between checks for empty containers and expired TTL znodes."),

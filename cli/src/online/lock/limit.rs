@@ -11,7 +11,7 @@ use crate::online::verb::*;
     quorate set-limit /limits/downloads 5\n\n\
     A higher limit admits waiters immediately. With a lower one, current holders keep their permits, and no permit is \
     granted until fewer than N are held. From then on, 'quorate lock --limit' and the Rust recipes follow the stored \
-    limit, whatever limit they were given. Curator and clients of release 0.2.0 do not follow it.\n\n\
+    limit, whatever limit they were given. Curator does not follow it.\n\n\
     Exit codes:\n  \
     0  the limit was changed\n  \
     6  PATH does not exist\n  \
