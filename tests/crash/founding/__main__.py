@@ -1,8 +1,8 @@
 """Tests how ensembles begin, with real processes. `just founding` runs this with the variables below.
 
-The cases are named scenario/NAME, tls/NAME, kill/NAME/PART, release/NAME/PART and schedule/SEED. Each runs in its own
-PID and network namespaces, which have only the loopback interface. Requires root, iproute2, nftables, strace and
-ZooKeeper, and openssl outside the CI tier.
+The cases are named scenario/NAME, tls/NAME, kill/NAME/PART, release/NAME/PART, sample/COMMIT/NAME and schedule/SEED.
+Each runs in its own PID and network namespaces, which have only the loopback interface. Requires root, iproute2,
+nftables, strace and ZooKeeper, and openssl outside the CI tier.
 
   QUORATE_BIN          the server (default: target/debug/quorate)
   QUORATE_RELEASED     a released server, for the cases release/...

@@ -10,6 +10,7 @@ from . import sweeps
 from .campaign import run_schedule
 from .lab import Lab
 from .processes import run
+from .samples import RELEASES, open_sample, sample_names, sample_path
 from .scenarios import SCENARIOS, TLS_SCENARIOS
 
 # Each sweep is split into this many cases, which take every Nth step and can run concurrently.
@@ -41,7 +42,6 @@ def all_cases(seeds: range) -> dict[str, Case]:
     cases = _sweep("kill/force-new-cluster", sweeps.force_new_cluster, in_ci=1)
     cases |= _sweep("kill/join-with-force-flag", sweeps.join_with_force_flag)
     cases |= _sweep("kill/third-of-growth", sweeps.third_of_growth)
-    # With release 0.2.0, a founder of `bootstrap-strict` idles if it is killed between its vote and its first entry.
     for name, in_ci in ("bootstrap-strict", PARTS), ("takeover-etcd", 1), ("takeover-zookeeper", 0):
         cases |= _sweep(f"kill/{name}-alone", sweeps.first_start(name, size=1, victim=1))
         # Server 1 proposes the record, and server 2 fetches its data.
@@ -60,6 +60,9 @@ def all_cases(seeds: range) -> dict[str, Case]:
     cases |= _sweep("kill/restore-etcd-snapshot", sweeps.restore_etcd_snapshot)
     cases |= _sweep("kill/import", sweeps.import_tree, in_ci=PARTS)
     cases |= _sweep("kill/recover", sweeps.recover, in_ci=1)
+    for release in sorted(it.name for it in RELEASES.iterdir()):
+        for name in sample_names(release):
+            cases[f"sample/{release}/{name}"] = Case(partial(open_sample, sample=sample_path(release, name)))
     return cases | {f"schedule/{seed}": Case(partial(run_schedule, seed=seed)) for seed in seeds}
 
 

@@ -15,7 +15,7 @@ HOST = "127.0.0.1"
 TIMEOUT_S = 15
 
 # Operation codes, from ZooKeeper's ZooDefs.java.
-CREATE, DELETE, GET_CHILDREN, SYNC, CLOSE_SESSION = 1, 2, 8, 9, -11
+CREATE, DELETE, GET_DATA, GET_CHILDREN, SYNC, CLOSE_SESSION = 1, 2, 4, 8, 9, -11
 
 
 def http_request(port: int, path: str, body: object = None) -> bytes | None:
@@ -83,6 +83,12 @@ def zookeeper_put(port: int, key: str) -> int | None:
 
 def zookeeper_delete(port: int, key: str) -> None:
     _zookeeper_call(port, (DELETE, _sized(f"/{key}".encode()) + struct.pack(">i", -1)))
+
+
+def zookeeper_get(port: int, path: str) -> bytes | None:
+    """Returns the data of a znode, after a sync."""
+    response = _zookeeper_call(port, (SYNC, _sized(b"/")), (GET_DATA, _sized(path.encode()) + b"\0"))
+    return None if response is None else response[1][4 : 4 + int.from_bytes(response[1][:4], "big")]
 
 
 def zookeeper_keys(port: int) -> set[str] | None:

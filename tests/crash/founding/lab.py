@@ -71,6 +71,10 @@ class Lab:
         note(what)
         return result
 
+    def acknowledge(self, key: str) -> None:
+        with self._lock:
+            self.acknowledged.add(key)
+
     def try_write(self, server: Server) -> bool:
         key = f"{server}-{uuid.uuid4().hex[:12]}"
         if server.put(key) is None:

@@ -1,4 +1,4 @@
-"""The last release beside today's servers."""
+"""The last release beside today's servers, and the stored data of all releases."""
 
 import builds
 import pytest
@@ -26,3 +26,7 @@ def test_released_programs(run):
 def test_founding(run, binary, arguments):
     builds.founding_peers(run)
     run("python3 -m tests.crash.founding", *arguments or ["--ci"])
+
+
+def test_samples(run, binary, arguments):
+    run("python3 -m tests.crash.founding", *arguments or ["sample/"])
