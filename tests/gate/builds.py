@@ -7,7 +7,7 @@ from pathlib import Path
 
 from commands import ROOT, Runner, Word
 
-# Each release with product code of its own, oldest first.
+# The releases from which a rolling upgrade must work, oldest first.
 RELEASES = (ROOT / "tests/gate/releases.txt").read_text().split()
 LAST_RELEASE = RELEASES[-1]
 
@@ -107,8 +107,8 @@ def released_lock_drivers(run: Runner, profile: str = "dev") -> list[Word]:
     return ["--released", sources, released_binary(run, LAST_RELEASE, profile)]
 
 
-def founding_peers(run: Runner, release: str = LAST_RELEASE) -> None:
-    run.environment["QUORATE_RELEASED"] = str(released_binary(run, release))
+def founding_peers(run: Runner) -> None:
+    run.environment["QUORATE_RELEASED"] = str(released_binary(run, LAST_RELEASE))
     run.environment["QUORATE_ETCD_TOOLS"] = run.output("tests/compatibility/etcd/install-etcd")
 
 

@@ -5,22 +5,19 @@ use std::path::PathBuf;
 
 use quorate_tests::http;
 use quorate_tests::scene::play;
-use quorate_tests::server::{
-    has_etcd_and_extensions, is_first_release, raises_counters, starts_with_extended_writes,
-};
 use quorate_tests::this_test::until;
 
+use quorate_protocol::Request;
 use quorate_protocol::extension::{ExtendedWrite, Subtree};
-use quorate_protocol::{ErrorCode, Request};
 use quorate_state::Numbers;
-use quorate_tests::client::{Connection, get_data};
+use quorate_tests::client::Connection;
 use quorate_tests::ensemble::Ensemble;
 
 use super::released;
 use crate::ensemble::load::Load;
 use crate::ensemble::members::wait_for_vote;
 use crate::ensemble::operators::{all_serve, write};
-use crate::ensemble::scene::{ensemble, wait_for_line};
+use crate::ensemble::scene::ensemble;
 
 #[test]
 #[ignore = "CI tier: needs a released binary"]
@@ -30,8 +27,7 @@ fn released_servers_are_upgraded_and_rolled_back_and_upgraded_again_and_no_clien
     for id in 1..=3 {
         ensemble.launch(id).program = Some(released.clone());
     }
-    // This is what keeps the way back open.
-    play(ensemble.with("quorate.extendedWrites", "false"), |scene| {
+    play(ensemble, |scene| {
         let load = Load::start(&scene.ensemble.connect_string());
         for program in [None, Some(released), None] {
             for id in 1..=3 {
@@ -109,22 +105,11 @@ fn come_back_empty(returning: Option<PathBuf>, others: Option<&PathBuf>) {
     let lost = ensemble.follower().unwrap();
     ensemble.kill(lost);
     ensemble.lose_data(lost).unwrap();
-    if returning
-        .as_ref()
-        .is_some_and(|it| is_first_release(it).unwrap())
-    {
-        ensemble.launch(lost).flags = vec!["--rejoin".to_owned()];
-    }
     ensemble.launch(lost).program = returning;
     ensemble.spawn(lost).unwrap();
     all_serve(&mut ensemble, &["/before"]);
-    // Earlier releases log the first wording.
-    let requests = [
-        "asking the ensemble to take this server in again",
-        "requesting to rejoin the ensemble",
-    ];
     let log = ensemble.log(lost);
-    assert!(requests.iter().any(|line| log.contains(line)), "{log}");
+    assert!(log.contains("requesting to rejoin the ensemble"), "{log}");
 }
 
 #[test]
@@ -171,7 +156,7 @@ fn until_offered(ensemble: &Ensemble, id: u64) {
 
 #[test]
 #[ignore = "CI tier: needs a released binary"]
-fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_that_is_away() {
+fn extended_writes_stay_available_through_an_upgrade_with_an_absent_member() {
     let mut ensemble = ensemble(3);
     for id in [1, 2] {
         ensemble.launch(id).program = Some(released());
@@ -184,10 +169,7 @@ fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_tha
         ensemble.spawn(id).unwrap();
         ensemble.wait_until_all_serve().unwrap();
     }
-    match starts_with_extended_writes(&released()).unwrap() {
-        true => until_offered(&ensemble, 1),
-        false => assert_eq!(recursive_delete(&ensemble, 1), (false, -6)),
-    }
+    until_offered(&ensemble, 1);
     ensemble.spawn(3).unwrap();
     all_serve(&mut ensemble, &[]);
     until_offered(&ensemble, 1);
@@ -201,24 +183,15 @@ fn extended_writes_wait_for_a_member_that_has_never_answered_and_not_for_one_tha
 
 #[test]
 #[ignore = "CI tier: needs a released binary"]
-fn extended_writes_begin_with_the_last_released_server_gone_and_there_is_a_way_back() {
+fn extended_writes_work_beside_a_released_server_and_survive_a_rollback() {
     let released = released();
     let mut ensemble = ensemble(3);
     ensemble.launch(3).program = Some(released.clone());
     ensemble.start().unwrap();
-    // A release that has them does not hold them back.
-    if !has_etcd_and_extensions(&released).unwrap() {
-        wait_for_line(&ensemble, 1, &["extended writes are disabled"]);
-        assert_eq!(recursive_delete(&ensemble, 1), (false, -6));
-        restart_as(&mut ensemble, 3, None);
-    }
     write(&ensemble, 1, "/gone");
     until_offered(&ensemble, 1);
-    ensemble.set("quorate.extendedWrites", "false");
-    for program in [None, Some(&released)] {
-        for id in 1..=3 {
-            restart_as(&mut ensemble, id, program);
-        }
+    for id in 1..=3 {
+        restart_as(&mut ensemble, id, Some(&released));
     }
     write(&ensemble, 1, "/gone");
 }
@@ -230,67 +203,20 @@ fn advance(ensemble: &Ensemble, id: u64) -> i32 {
     client.ask(&request).code()
 }
 
-/// Waits until a server reports this value of `advances`, without proposing an advance.
-fn until_advances(ensemble: &Ensemble, id: u64, expected: bool) {
-    let mut client = Connection::open(ensemble.address(id), 10_000).unwrap();
-    until(|| {
-        let reply = client.ask(&get_data("/zookeeper/ensemble", false));
-        let facts: serde_json::Value = serde_json::from_slice(reply.data().unwrap()).unwrap();
-        match facts["advances"] == expected {
-            true => Ok(()),
-            false => Err(format!("server {id} reports {facts}")),
-        }
-    });
-}
-
 #[test]
 #[ignore = "CI tier: needs a released binary"]
-fn servers_stop_raising_counters_in_one_write_after_a_member_is_rolled_back() {
+fn a_counter_is_raised_beside_a_released_server_and_survives_a_rollback() {
     let released = released();
     let mut ensemble = ensemble(3);
     ensemble.launch(3).program = Some(released.clone());
     ensemble.start().unwrap();
     write(&ensemble, 1, "/queue");
-    restart_as(&mut ensemble, 3, None);
-    for id in [1, 2] {
-        until_advances(&ensemble, id, true);
-    }
-    restart_as(&mut ensemble, 3, Some(&released));
-    let is_supported = raises_counters(&released).unwrap();
-    for id in [1, 2] {
-        until_advances(&ensemble, id, is_supported);
-        if !is_supported {
-            assert_eq!(advance(&ensemble, id), ErrorCode::NoNode.code());
-        }
-    }
-    all_serve(&mut ensemble, &["/queue"]);
-}
-
-#[test]
-#[ignore = "CI tier: needs a released binary"]
-fn a_counter_is_raised_in_one_write_only_after_the_last_upgrade_and_there_is_a_way_back() {
-    let released = released();
-    let mut ensemble = ensemble(3);
-    ensemble.launch(3).program = Some(released.clone());
-    ensemble.start().unwrap();
-    write(&ensemble, 1, "/queue");
-    if has_etcd_and_extensions(&released).unwrap() {
-        until_offered(&ensemble, 1);
-    }
-    if !raises_counters(&released).unwrap() {
-        assert_eq!(advance(&ensemble, 1), ErrorCode::NoNode.code());
-        write(&ensemble, 3, "/still-applying");
-        restart_as(&mut ensemble, 3, None);
-    }
     until(|| match advance(&ensemble, 1) {
         0 => Ok(()),
         code => Err(format!("error {code}")),
     });
-    ensemble.set("quorate.extendedWrites", "false");
-    for program in [None, Some(&released)] {
-        for id in 1..=3 {
-            restart_as(&mut ensemble, id, program);
-        }
+    for id in 1..=3 {
+        restart_as(&mut ensemble, id, Some(&released));
     }
     write(&ensemble, 1, "/queue/after");
 }

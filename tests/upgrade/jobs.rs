@@ -23,13 +23,6 @@ fn released_hosts_and_new_ones_run_a_period_once_whichever_has_started_the_job()
         command.env("TZ", zone).args(words.split(' '));
         run(command, "", Duration::from_secs(60)).unwrap()
     };
-    // `--every` is newer than the first releases.
-    if !quorate(&old, "UTC", "lock --help")
-        .stdout
-        .contains("--every")
-    {
-        return;
-    }
     // The test must not span the start of an hour, at which some zone begins a new day.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let seconds_left = 3600 - now.as_secs() % 3600;

@@ -1,4 +1,4 @@
-"""Stands at a peer address, and forwards connections like an unreliable network or a server of release 0.2.0."""
+"""Stands at a peer address, and forwards connections like an unreliable network."""
 
 import socket
 import threading
@@ -12,7 +12,7 @@ FRAME_PAUSE_S = 0.05
 
 
 def is_extended_status_request(frame: bytes) -> bool:
-    """Release 0.2.0 closes the connection on such a request. Its body is MessagePack with field names."""
+    """The body of such a request is MessagePack with field names."""
     return b"\xa5fetch" in frame
 
 
@@ -20,7 +20,7 @@ class Proxy:
     """Closes each connection whose first frame `drops` selects. It runs until the case ends."""
 
     def __init__(self, port: int, target: int, drops: Callable[[bytes], bool]) -> None:
-        self._target, self.drops = target, drops
+        self._target, self._drops = target, drops
         self._listener = socket.create_server((HOST, port))
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -36,7 +36,7 @@ class Proxy:
                 while more := client.recv(65536):
                     frame += more
             client.settimeout(None)
-            if not self.drops(frame):
+            if not self._drops(frame):
                 with socket.create_connection((HOST, self._target)) as server:
                     server.sendall(frame)
                     threading.Thread(target=_forward, args=(client, server), daemon=True).start()

@@ -1052,7 +1052,7 @@ def stranger_at_a_listed_address_does_not_hold_up_a_bootstrap(lab: Lab) -> None:
 
 
 @scenario
-def copy_fences_only_if_it_drops_every_extended_request_like_release_0_2_0(lab: Lab) -> None:
+def lost_responses_of_a_copy_do_not_fence_the_original(lab: Lab) -> None:
     *majority, dead = members = cluster_at(lab, range(1, 4))
     start(members)
     lab.converge(members)
@@ -1067,12 +1067,10 @@ def copy_fences_only_if_it_drops_every_extended_request_like_release_0_2_0(lab: 
             dropped.append(time.monotonic())
         return is_lost
 
-    proxy = Proxy(dead.peer_port, copied.peer_port, loses_a_response)
+    Proxy(dead.peer_port, copied.peer_port, loses_a_response)
     lab.until("two responses were lost", lambda: len(dropped) > 1)
     lab.converge(majority)
     require(not any("was replaced by" in it.process.output() for it in majority), "a lost response has fenced them")
-    proxy.drops = is_extended_status_request
-    lab.until("a member is fenced", lambda: any("was replaced by" in it.process.output() for it in majority))
 
 
 @scenario

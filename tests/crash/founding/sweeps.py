@@ -11,7 +11,6 @@ from .processes import CURRENT, RELEASED, Process, Step, files, note, require, r
 from .scenarios import EXISTING, member_id
 from .servers import ORIGINAL, EtcdMember, Server, ZooServer
 from .sources import source
-from .two_ensembles import Founders, repair
 
 # The exit code for a data directory that cannot be used.
 REFUSED = 3
@@ -98,15 +97,13 @@ def recover(lab: Lab, step: int) -> str | None:
     return kill_command(lab, server, ["recover", server.target(), "--yes"], step)
 
 
-def start_and_kill(
-    lab: Lab, servers: Sequence[Server], victim: Server, step: int, is_stuck: Callable[[], object] = lambda: False
-) -> bool:
-    """Starts the servers, and kills the victim at a step. Returns false if all vote, or are stuck, before that step."""
+def start_and_kill(lab: Lab, servers: Sequence[Server], victim: Server, step: int) -> bool:
+    """Starts the servers, and kills the victim at a step. Returns false if all vote before that step."""
     for server in servers:
         server.start(Step(server.data, step) if server is victim else None)
     lab.until(
         f"{victim} reaches step {step}, or all vote",
-        lambda: victim.process.was_killed or is_stuck() or all(it.votes() for it in servers),
+        lambda: victim.process.was_killed or all(it.votes() for it in servers),
     )
     was_reached = victim.process.was_killed
     victim.kill()
@@ -183,20 +180,9 @@ def left_by_release(entry_point: str, size: int, victim: int, not_upgraded: Sequ
     def trial(lab: Lab, step: int) -> str | None:
         servers = ENTRY_POINTS[entry_point].prepare(lab, size, RELEASED)
         use(RELEASED, servers)
-        founders, killed = Founders(servers), servers[victim - 1]
-        has_stalled = False
-
-        def is_stuck() -> bool:
-            # The release usually resolves a conflict within seconds.
-            nonlocal has_stalled
-            has_stalled = not lab.within(MIXED_S, lambda: killed.process.was_killed or not founders.have_conflict())
-            return has_stalled
-
-        is_founded = not start_and_kill(lab, servers, killed, step, is_stuck) and not has_stalled
+        is_founded = not start_and_kill(lab, servers, servers[victim - 1], step)
         kill(servers)
-        has_conflict = founders.have_conflict()
-        # The repair begins with an upgrade of all servers.
-        old = [] if has_conflict else [it for it in servers if it.number in not_upgraded]
+        old = [it for it in servers if it.number in not_upgraded]
         use(CURRENT, [it for it in servers if it not in old])
         start(servers)
         outcome = "opened"
@@ -207,12 +193,8 @@ def left_by_release(entry_point: str, size: int, victim: int, not_upgraded: Sequ
                 has_served = lab.within(MIXED_S, lambda: len(lab.writers) == size)
             outcome = "served mixed" if has_served else "served after the upgrade"
             kill(old)
-            # A server of the release can bootstrap the second ensemble during the mixed phase.
-            has_conflict = founders.have_conflict()
             use(CURRENT, old)
             start(old)
-        if has_conflict:
-            outcome = repair(lab, servers)
         lab.converge(servers)
         return None if is_founded else outcome
 

@@ -153,7 +153,8 @@ def test_helm_chart(run):
 def test_chart_rehearsal(run, binary, pytestconfig, arguments):
     if pytestconfig.option.release:
         run.environment["QUORATE_CHART"] = str(artifacts.find(artifacts.FILES, "*.tgz"))
-    run("python3 -m pytest tests/rehearsals/chart", *arguments, QUORATE_RELEASED=builds.released_binary(run, "ecd5ad7"))
+    released = builds.released_binary(run, builds.LAST_RELEASE)
+    run("python3 -m pytest tests/rehearsals/chart", *arguments, QUORATE_RELEASED=released)
 
 
 @pytest.mark.alone

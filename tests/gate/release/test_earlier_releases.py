@@ -24,14 +24,7 @@ def test_upgrade_from(run, binary, release):
 @pytest.mark.optimized
 def test_founding_steps(run, binary):
     builds.founding_peers(run)
-    run("python3 -m tests.crash.founding scenario/ tls/ kill/ release/")
-
-
-@pytest.mark.optimized
-def test_founding_571055c(run, binary, arguments):
-    """Release 0.2.0 bootstraps without a founding record."""
-    builds.founding_peers(run, "571055c")
-    run("python3 -m tests.crash.founding", *arguments or ["release/"])
+    run("python3 -m tests.crash.founding scenario/ tls/ kill/ release/ sample/")
 
 
 def benchmark(run):

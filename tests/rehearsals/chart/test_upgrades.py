@@ -89,11 +89,14 @@ def test_adding_backup_claims_deletes_no_pod_while_another_is_missing(release):
 
 
 @pytest.mark.parametrize("flags", ["--reuse-values", "--values=values.yaml"])
-def test_a_release_of_chart_0_4_0_keeps_its_data_and_settings(release, flags):
-    assert "QUORATE_RELEASED" in USER_ENVIRONMENT, "set QUORATE_RELEASED to the binary of 0.4.0"
-    release.node.image.binaries["0.4.0"] = USER_ENVIRONMENT["QUORATE_RELEASED"]
+def test_a_release_of_the_last_chart_keeps_its_data_and_settings(release, flags):
+    assert "QUORATE_RELEASED" in USER_ENVIRONMENT, "set QUORATE_RELEASED to the binary of the last release"
+    source = f"{(ROOT / 'tests/gate/releases.txt').read_text().split()[-1]}:packaging/helm"
+    metadata = subprocess.check_output(["git", "show", f"{source}/quorate/Chart.yaml"], cwd=ROOT)
+    version = yaml.safe_load(metadata)["appVersion"]
+    release.node.image.binaries[version] = USER_ENVIRONMENT["QUORATE_RELEASED"]
     release.chart = release.directory / "released.tgz"
-    archive = ["git", "archive", f"--output={release.chart}", "ecd5ad7:packaging/helm", "quorate"]
+    archive = ["git", "archive", f"--output={release.chart}", source, "quorate"]
     subprocess.run(archive, cwd=ROOT, check=True)
     values = {
         "config": {"quorate.historyHours": 24, "snapCount": 1_000_000},
@@ -120,7 +123,7 @@ def test_a_release_of_chart_0_4_0_keeps_its_data_and_settings(release, flags):
     release.expect("kept")
     assert monitoring() == monitoring_before
     for old, new in zip(before, release.pods(), strict=True):
-        assert not new.main["image"].endswith(":0.4.0")
+        assert not new.main["image"].endswith(f":{version}")
         assert (new.security, new.main["env"]) == (old.security, old.main["env"])
         assert [it["mountPath"] for it in new.main["volumeMounts"]].count("/tmp") == 1
     release.follow("Enable alerts")

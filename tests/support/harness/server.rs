@@ -92,28 +92,3 @@ pub fn quorate_binary() -> io::Result<PathBuf> {
     }
     Ok(binary)
 }
-
-/// Whether this Quorate is of `a3b6c78`. That one votes as soon as it comes, and comes back without its data only if
-/// it is started with `--rejoin`.
-pub fn is_first_release(binary: &Path) -> io::Result<bool> {
-    let help = crate::process::succeed(isolated(binary).args(["serve", "--help"]))?;
-    Ok(help.stdout.contains("Be taken in again as a new server"))
-}
-
-/// Returns true if this Quorate has the etcd API and extended writes, which were released together in `24363aa`.
-pub fn has_etcd_and_extensions(binary: &Path) -> io::Result<bool> {
-    let help = crate::process::succeed(isolated(binary).args(["serve", "--help"]))?;
-    Ok(help.stdout.contains("--etcd-port"))
-}
-
-/// Returns true if this Quorate can raise a znode's counter in one write, which releases before 0.3.0 cannot.
-pub fn raises_counters(binary: &Path) -> io::Result<bool> {
-    let version = crate::process::succeed(isolated(binary).arg("--version"))?.stdout;
-    Ok(!version.starts_with("quorate 0.1.") && !version.starts_with("quorate 0.2."))
-}
-
-/// Returns true if an ensemble that this Quorate creates has extended writes from the start, as since release 0.5.0.
-pub fn starts_with_extended_writes(binary: &Path) -> io::Result<bool> {
-    let version = crate::process::succeed(isolated(binary).arg("--version"))?.stdout;
-    Ok(!(1..5).any(|minor| version.starts_with(&format!("quorate 0.{minor}."))))
-}
