@@ -310,7 +310,7 @@ pub(super) const TABLES: &[&[Key]] = &[
         key("etcd.retentionMs", Number(0, BYTES_MAX), "0",
             "Automatic compaction: the leader keeps the revisions of this many milliseconds. 0 leaves compaction to clients."),
         key("etcd.txnOpsMax", Number(1, 32_768), "128",
-            "Maximum operations in a transaction. Using more than 128 [rules out a downgrade](etcd.md#limits)."),
+            "Maximum operations in a transaction."),
         key("etcd.requestBytesMax", Number(1, etcd::REQUEST_BYTES_LIMIT), "1572864", "Maximum size of a request, up to 64 MiB."),
         key("etcd.tokenTtlMs", Number(1000, BYTES_MAX), "300000",
             "Milliseconds after its last use at which an authentication token expires."),
