@@ -23,6 +23,8 @@ RELEASES = ROOT / "tests/fixtures/releases"
 MANIFEST = "sample.json"
 # These releases have no etcd API.
 BEFORE_ETCD = {"a3b6c78", "c3bb978"}
+# These cannot migrate etcd's data directories.
+BEFORE_ETCD_MIGRATION = BEFORE_ETCD | {"24363aa"}
 
 
 class DualServer(ZooServer):
@@ -53,7 +55,7 @@ KINDS: dict[str, type[Server]] = {it.__name__: it for it in (ZooServer, DualServ
 def sample_names(release: str) -> list[str]:
     """Returns the samples that a release must have, so that a missing one fails its case."""
     names = ["ensemble", "bootstrap", "takeover-zookeeper"]
-    return names if release in BEFORE_ETCD else [*names, "takeover-etcd"]
+    return names if release in BEFORE_ETCD_MIGRATION else [*names, "takeover-etcd"]
 
 
 def sample_path(release: str, name: str) -> Path:
