@@ -110,7 +110,8 @@ fn date_output(text: &str) -> Option<(DateTime, Offset)> {
 fn in_file_name(path: &str) -> Option<Timestamp> {
     let parts = path.split(['/', '-', '.']);
     let mut times = parts.filter(|it| it.ends_with('Z')).filter_map(timestamp);
-    let is_name = !path.contains([' ', ':']);
+    // A log line has a colon in its own timestamp. A directory's name may have spaces.
+    let is_name = !path.contains(':') && !path.rsplit('/').next()?.contains(' ');
     times.next().filter(|_| is_name && times.next().is_none())
 }
 
@@ -159,6 +160,7 @@ mod tests {
             "20261220T140300Z",
             "quorate-210cebda1f211be5-1-20261220T140300Z.tar",
             "/backups/quorate-210cebda1f211be5-1-20261220T140300Z-scheduled.tar",
+            "/My Backups/quorate-210cebda1f211be5-1-20261220T140300Z.tar",
             "1797775380",
             "@1797775380.000",
             "1797775380000",

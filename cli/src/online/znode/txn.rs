@@ -123,6 +123,19 @@ pub(crate) async fn run(cli: &Cli, given: &Txn) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Unlike a configuration file, valid UTF-8 may contain NUL and U+FFFD here, as part of a znode's data.
+fn decode(bytes: &[u8]) -> Result<String, encoding::EncodingError> {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return Ok(text.trim_start_matches('\u{feff}').to_owned());
+    }
+    let text = encoding::decode(bytes)?;
+    (1..)
+        .zip(text.lines())
+        .filter(|(_, line)| !line.trim_start().starts_with('#'))
+        .try_for_each(|(number, line)| encoding::check(line, number))?;
+    Ok(text)
+}
+
 /// Each with where it stands.
 fn lines(cli: &Cli, given: &Txn) -> Result<Vec<(String, String)>, Failure> {
     let (what, lines): (_, Vec<String>) = if given.operations.is_empty() {
@@ -131,15 +144,7 @@ fn lines(cli: &Cli, given: &Txn) -> Result<Vec<(String, String)>, Failure> {
             file: given.file.clone(),
         };
         let bytes = data::given_or_piped(cli, &file, MISSING)?;
-        let text = encoding::decode(&bytes).map_err(|error| failure!(Usage: "txn: {error}"))?;
-        // Data in valid UTF-8 may contain U+FFFD.
-        if str::from_utf8(&bytes).is_err() {
-            (1..)
-                .zip(text.lines())
-                .filter(|(_, line)| !line.trim_start().starts_with('#'))
-                .try_for_each(|(number, line)| encoding::check(line, number))
-                .map_err(|error| failure!(Usage: "txn: {error}"))?;
-        }
+        let text = decode(&bytes).map_err(|error| failure!(Usage: "txn: {error}"))?;
         ("line", text.lines().map(str::to_owned).collect())
     } else {
         ("operation", given.operations.clone())
@@ -268,4 +273,17 @@ async fn refusal(client: &Client, lines: &[(String, String)], error: Error) -> F
         why = format!("{why}: {hint}");
     }
     at(place, line, &Failure::new(Failure::from(error).exit, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_may_contain_any_character_but_no_invalid_utf_8() {
+        let line = "set /a x\0\u{fffd}\n";
+        let marked = format!("\u{feff}{line}");
+        assert_eq!(decode(marked.as_bytes()).unwrap(), line);
+        assert_eq!(decode(b"# \xe9\nset /a \xe9\n").unwrap_err().line, 2);
+    }
 }
