@@ -35,7 +35,7 @@ async fn until(service: &mut Service, ids: &[&str]) {
 async fn instances_come_and_go(scene: Scene) {
     let (observer, client) = (scene.client().await, scene.client().await);
     let (seen, registry) = (Registry::new(&observer, "/s"), Registry::new(&client, "/s"));
-    assert_eq!(seen.node().await.unwrap(), [""; 0]);
+    assert_eq!(seen.services().await.unwrap(), [""; 0]);
     assert_eq!(seen.instances("web").await.unwrap(), []);
     let mut changes = seen.changes("web").await.unwrap();
     let mut web = seen.follow("web").await.unwrap();
@@ -104,13 +104,13 @@ async fn instances_come_and_go(scene: Scene) {
     one.ready().await.unwrap();
     two.deregister().await.unwrap();
     until(&mut web, &["3", "1"]).await;
-    assert_eq!(seen.node().await.unwrap(), ["web"]);
+    assert_eq!(seen.services().await.unwrap(), ["web"]);
 
     directory_of("lock", &observer, "/lock").await;
     let other = Registry::new(&observer, "/lock");
     let refused = other.register(Instance::new("a", "b")).ready().await;
     assert_refused!(refused, OtherRecipe);
-    assert_refused!(other.node().await, OtherRecipe);
+    assert_refused!(other.services().await, OtherRecipe);
 }
 
 async fn instances_outlive_their_sessions(scene: Scene) {
