@@ -71,7 +71,8 @@ fn index_of(file: &SnapshotFile) -> u64 {
 }
 
 /// Deletes the oldest snapshots, until they and the log before the next one make up for the shortage. Returns `None` if that
-/// frees nothing. Fails with [`StorageError::Damaged`] rather than give up a configured snapshot for a damaged one.
+/// frees nothing. Fails with [`StorageError::Damaged`] rather than give up a configured snapshot for a damaged one, which it
+/// deletes instead if the previous snapshot is intact.
 pub(crate) fn shrink(
     store: &SnapshotStore,
     log: &Log,
@@ -110,7 +111,17 @@ pub(crate) fn shrink(
     let (left, deleted) = all.split_at(oldest + 1);
     if left.len() < shortage.kept && !deleted.is_empty() {
         // Its last check may be a day old, and what is deleted now would make up for damage.
-        store.verify(&base)?;
+        if let Err(error) = store.verify(&base) {
+            // A replacement may fit only in its place. A restart, too, would use the previous snapshot and the log.
+            let previous = &all[mandatory + 1];
+            if matches!(error, StorageError::Damaged { .. })
+                && index_of(previous) >= log.state().purged.map_or(0, |it| it.index)
+                && store.verify(previous).is_ok()
+            {
+                store.remove_all(&[base])?;
+            }
+            return Err(error);
+        }
     }
     store.remove_all(deleted)?;
     let age = snapshots::age(all[oldest].path()).unwrap_or_default();

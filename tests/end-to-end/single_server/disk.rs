@@ -330,6 +330,49 @@ fn older_snapshots_are_not_given_up_for_one_that_was_damaged_after_it_was_writte
     node.kill();
 }
 
+#[test]
+#[ignore = "CI tier: needs root, to mount a tmpfs"]
+fn a_damaged_snapshot_whose_replacement_does_not_fit_beside_it_does_not_stop_writes() {
+    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    node = node.with("snapCount", "100");
+    let disk = SmallDisk::mount(64);
+    let data = disk.folder().join("data");
+    node.set_data_dir(&data);
+    node.start();
+    let mut client = node.connect_for(60_000);
+    for number in 0..200 {
+        let created = client.ask(&create(&format!("/n{number}"), &value(number), 0));
+        assert_eq!(created.code(), 0);
+    }
+    let mut overwrite = |number| client.ask(&set_data("/n0", &value(number), -1)).code();
+    for number in 0..350 {
+        assert_eq!(overwrite(number), 0);
+    }
+    // A restart verifies the newest snapshot, and leaves none in progress.
+    node.kill();
+    node.start();
+    let mut client = node.connect_for(60_000);
+    damage(&snapshots(&data).pop().unwrap()).unwrap();
+    let free = rustix::fs::statvfs(&data).unwrap();
+    let free_mib = usize::try_from((free.f_bavail * free.f_frsize) >> 20).unwrap();
+    disk.take(free_mib - 1).unwrap();
+    // Several times the free space.
+    for number in 0..300 {
+        until(
+            || match client.ask(&set_data("/n0", &value(number), -1)).code() {
+                0 => Ok(()),
+                _ => Err(node.log()),
+            },
+        );
+    }
+    node.kill();
+    node.start();
+    let last = node.connect().ask(&get_data("/n0", false));
+    assert_eq!(last.data(), Some(&value(299)[..]));
+    // The disk goes first.
+    node.kill();
+}
+
 /// Otherwise the log is purged before the archive has it.
 #[test]
 #[ignore = "CI tier: needs root, to mount a tmpfs"]
