@@ -216,15 +216,16 @@ fn a_follower_that_falls_behind_keeps_the_clients_that_it_can_answer_until_the_s
         let mut idle = session_at(network, follower).await;
         let mut syncing = session_at(network, follower).await;
         let mut writer = session_at(network, leader).await;
-        // The writer adds about 40 kB per second, so the lag reaches 10 s after about 15 s.
+        // The writer adds about 160 kB per second, so the lag reaches 10 s after about 15 s. The link queues large segments in
+        // one line: on a thinner one, a test of large packets holds up the entries for so long that they count as stalled.
         let way = [(node(leader), node(follower))];
         let thin = LinkFaults {
-            bytes_per_second: Some(15_000),
+            bytes_per_second: Some(60_000),
             is_fair: true,
             ..LinkFaults::default()
         };
         network.set_faults(&way, thin);
-        while_writing(&mut writer, 2_000, async {
+        while_writing(&mut writer, 8_000, async {
             let begun = Instant::now();
             let sync = async {
                 sleep(seconds(6)).await;
