@@ -21,7 +21,7 @@ fn open() -> State {
 
 /// Through the form in which the log has it.
 fn apply_as(state: &mut State, caller: Caller, request: Request) -> Result<Answer, Error> {
-    let action = Action::Kv(Box::new(Command {
+    let action = Action::of_kv(Box::new(Command {
         caller,
         quota_bytes: QUOTA,
         request,

@@ -11,7 +11,7 @@ fn command(request: Request) -> crate::Command {
         time_ms: 0,
         origin: Origin::default(),
         rules: Rules::default(),
-        action: Action::Kv(Command::of_server(request)),
+        action: Action::of_kv(Command::of_server(request)),
     }
 }
 
