@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use super::Health;
 use crate::membership::bootstrap::contact::formation::ask_status;
 use crate::peers::PeerError;
-use crate::peers::wire::{ServerStatus, Standing};
+use crate::peers::wire::{RefusalCode, ServerStatus, Standing};
 
 impl Health {
     /// Whether a majority is there, all others in it are drained, and the rest cannot be reached. Not if all are
@@ -79,6 +79,12 @@ impl Health {
     }
 
     async fn ask(&self, server: u64) -> (u64, Result<ServerStatus, PeerError>) {
+        // A release before 0.5 answers status requests, but takes no part in this server's quorum.
+        if let Some((_, error)) = self.peers.unreachable_since(server)
+            && matches!(&error, PeerError::Refused { refusal, .. } if refusal.code == RefusalCode::Version)
+        {
+            return (server, Err(error));
+        }
         let asked = self.membership.status_request();
         (server, ask_status(&self.peers, server, asked).await)
     }

@@ -7,6 +7,7 @@ use std::thread;
 
 use quorate_tests::ensemble::PATIENCE;
 
+use crate::ensemble::health::with_admin_ports;
 use crate::ensemble::scene::{ours, wait_for_line};
 
 const MAGIC: &[u8] = b"QuPeers\x01";
@@ -84,4 +85,40 @@ fn refusal_of_an_old_release_is_logged_once_in_each_direction_with_the_upgrade_p
     }
     let log = ensemble.log(1);
     assert_eq!(log.matches(UPGRADE_PATH).count(), 2, "{log}");
+}
+
+/// Refuses a handshake, and answers a status request with the status of the server at `healthy`.
+fn answer_only_status(mut stream: TcpStream, healthy: SocketAddr) -> io::Result<()> {
+    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut head = [0; MAGIC.len() + 4 + 9];
+    stream.read_exact(&mut head)?;
+    let (length, header) = head[MAGIC.len()..].split_first_chunk().unwrap();
+    let mut body = vec![0; u32::from_be_bytes(*length) as usize - header.len()];
+    stream.read_exact(&mut body)?;
+    if header[0] == HELLO {
+        return stream.write_all(&frame(REFUSED, VERSION_REFUSAL));
+    }
+    let mut relayed = TcpStream::connect(healthy)?;
+    relayed.write_all(&[&head[..], &body].concat())?;
+    io::copy(&mut relayed, &mut stream).map(drop)
+}
+
+#[test]
+fn drain_does_not_count_a_refused_release_toward_the_quorum() {
+    let Some(mut ensemble) = with_admin_ports(3) else {
+        return;
+    };
+    ensemble.start().unwrap();
+    ensemble.stop(3).unwrap();
+    let [healthy, old] = [2, 3].map(|id| SocketAddr::new(ensemble.address(id).ip(), 2888));
+    let listener = TcpListener::bind(old).unwrap();
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            thread::spawn(move || answer_only_status(stream, healthy));
+        }
+    });
+    wait_for_line(&ensemble, 1, &["the handshake with server 3", UPGRADE_PATH]);
+    let refused = ensemble.quorate(1, "drain", &[]).unwrap();
+    assert_eq!(refused.code, Some(1), "{refused:?}");
+    assert!(refused.stderr.contains("[3]"), "{refused:?}");
 }
