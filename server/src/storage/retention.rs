@@ -72,7 +72,7 @@ fn index_of(file: &SnapshotFile) -> u64 {
 
 /// Deletes the oldest snapshots, until they and the log before the next one make up for the shortage. Returns `None` if that
 /// frees nothing. Fails with [`StorageError::Damaged`] rather than give up a configured snapshot for a damaged one, which it
-/// deletes instead if the previous snapshot is intact.
+/// deletes instead if an older snapshot is intact.
 pub(crate) fn shrink(
     store: &SnapshotStore,
     log: &Log,
@@ -112,11 +112,11 @@ pub(crate) fn shrink(
     if left.len() < shortage.kept && !deleted.is_empty() {
         // Its last check may be a day old, and what is deleted now would make up for damage.
         if let Err(error) = store.verify(&base) {
-            // A replacement may fit only in its place. A restart, too, would use the previous snapshot and the log.
-            let previous = &all[mandatory + 1];
+            // A replacement may fit only in its place. A restart, too, would use an older snapshot and the log.
+            let purged = log.state().purged.map_or(0, |it| it.index);
+            let is_usable = |it| index_of(it) >= purged && store.verify(it).is_ok();
             if matches!(error, StorageError::Damaged { .. })
-                && index_of(previous) >= log.state().purged.map_or(0, |it| it.index)
-                && store.verify(previous).is_ok()
+                && all[mandatory + 1..].iter().any(is_usable)
             {
                 store.remove_all(&[base])?;
             }
