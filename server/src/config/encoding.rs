@@ -30,6 +30,11 @@ pub struct EncodingError {
 /// The file has a NUL or invalid UTF-16. Even in a comment, these show that lines may be lost.
 pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     let (text, encoding, is_lossy) = UTF_8.decode(bytes);
+    // A line that `echo` has appended to UTF-16 may decode without an error, as other characters.
+    if encoding != UTF_8 && matches!(bytes, [.., 1..=u8::MAX, b'\n']) {
+        let (line, reason) = (text.lines().count(), NOT_UTF_16);
+        return Err(EncodingError { line, reason });
+    }
     let (fault, reason) = match is_lossy && encoding != UTF_8 {
         true => (REPLACEMENT_CHARACTER, NOT_UTF_16),
         false => ('\0', HAS_NUL),

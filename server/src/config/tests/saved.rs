@@ -108,10 +108,13 @@ fn mixed_encodings_are_rejected_with_the_line_where_the_second_begins() {
         "{error}"
     );
 
-    let mut bytes = utf_16("dataDir=/d\n", "\u{feff}", u16::to_le_bytes);
-    bytes.extend(b"clientPort=1\n");
-    let error = Files::raw(&bytes).error();
-    names(&error, &["zoo.cfg:2: ", "UTF-16"]);
+    for appended in ["clientPort=1\n", "clientPort=12\n"] {
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let mut bytes = utf_16("dataDir=/d\n", "\u{feff}", order);
+            bytes.extend(appended.bytes());
+            names(&Files::raw(&bytes).error(), &["zoo.cfg:2: ", "UTF-16"]);
+        }
+    }
 
     files.write("zoo.cfg", b"dataDir=d\nclientPort=1\n");
     files.write("data/myid", b"\0\0");

@@ -21,7 +21,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::error::{Role, StoreFault};
 use super::expiry::Lives;
-use crate::config::Store;
+use crate::config::{Store, encoding};
 
 /// Maximum file size: several times the size of a browser's CA bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -246,12 +246,9 @@ fn password_in(path: &Path) -> Result<String, StoreFault> {
         Err(StoreFault::Unreadable(source)) => return Err(unreadable(source)),
         Err(_) => return Err(unreadable(io::ErrorKind::FileTooLarge.into())),
     };
-    let text = String::from_utf8(bytes).map_err(|_| {
-        unreadable(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "it is not valid UTF-8",
-        ))
-    })?;
+    let text = encoding::decode(&bytes)
+        .and_then(|text| encoding::check(&text, 1).map(|()| text))
+        .map_err(|error| unreadable(io::Error::new(io::ErrorKind::InvalidData, error)))?;
     let line = text.strip_suffix('\n').unwrap_or(&text);
     Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }

@@ -155,7 +155,12 @@ fn a_file_that_cannot_be_used_is_named_with_the_reason() {
 #[test]
 fn a_password_is_read_from_its_file_without_the_line_break() {
     let folder = Folder::new();
-    for text in ["a password", "a password\n", "a password\r\n"] {
+    for text in [
+        "a password",
+        "a password\n",
+        "a password\r\n",
+        "\u{feff}a password\r\n",
+    ] {
         folder.write("password", text);
         let key_store = Store {
             password_path: Some(folder.path("password")),
