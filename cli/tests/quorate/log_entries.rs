@@ -168,7 +168,7 @@ fn log_entries_are_printed_as_the_checker_writes_and_reads_them() {
             action,
         };
         entries.push(LogEntry::of_command(ZXID, TERM, command.clone()));
-        contents.push(Contents::Command(Box::new(command.into())));
+        contents.push(Contents::Command(Box::new(command)));
     }
     let mut printed = Vec::new();
     json::begin(&mut printed).expect("a vector takes all");

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Text that only [`Secret::expose`] returns.
+/// Text that only `Secret::expose` returns.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 

@@ -66,7 +66,7 @@ pub struct Config {
     pub zookeeper_log_dir: Option<PathBuf>,
     pub zookeeper_session_passwords: bool,
 
-    /// 0.0.0.0 includes IPv6, as in Java. With [`TlsSetup::secure_clients_only`], this is the TLS port.
+    /// 0.0.0.0 includes IPv6, as in Java. With `TlsSetup::secure_clients_only`, this is the TLS port.
     pub client_address: SocketAddr,
     pub zookeeper_port_enabled: bool,
     pub client_listen_backlog: Option<NonZeroU32>,

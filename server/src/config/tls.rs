@@ -32,7 +32,7 @@ pub struct TlsSetup {
     pub peers: Option<TlsPortSettings>,
 }
 
-/// The settings of one kind of TLS port. Their keys begin with [`TlsPort::prefix`].
+/// The settings of one kind of TLS port. Their keys begin with `TlsPort::prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsPortSettings {
     pub port: TlsPort,

@@ -134,8 +134,8 @@ impl Parts {
 
 impl Consensus {
     /// Starts the Raft library, and the tasks around it. A single server leads and has applied everything that was ever
-    /// acknowledged when this returns. One of several gets there later: see [`Consensus::settled`].
-    /// Returns a [`Misfit`], and writes nothing more, if the data are not to be gone on with.
+    /// acknowledged when this returns. One of several gets there later: see `Readiness::settled`.
+    /// Returns a `Misfit`, and writes nothing more, if the data are not to be gone on with.
     ///
     /// # Errors
     ///

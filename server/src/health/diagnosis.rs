@@ -21,7 +21,7 @@ pub(crate) const FAILED_TESTS_MIN: u32 = 2;
 /// Syncs and round trips below this are never called slow.
 const SLOW_US: u64 = 50_000;
 
-/// One server's assessment of its ensemble, from [`Consensus::diagnosis`](crate::consensus::Consensus::diagnosis).
+/// One server's assessment of its ensemble, from `Health::diagnosis`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -1,6 +1,6 @@
 //! Cluster membership: rejoin, and the reconciliation of the actual members with the desired ones.
 //!
-//! [`rules`] has the decisions, as pure functions. The other modules gather their inputs and execute their outcomes through
+//! `rules` has the decisions, as pure functions. The other modules gather their inputs and execute their outcomes through
 //! the Raft adapter in `raft/`. The public modules keep their released paths under [`crate::consensus`].
 
 pub(crate) mod applied;

@@ -161,7 +161,7 @@ impl Cluster {
             match step {
                 Step::Done => return Ok(Progress::Done),
                 Step::Wait(obstacle) => return Ok(Progress::Blocked(obstacle)),
-                // `Members::maintain` transfers the leadership.
+                // `leadership::maintenance` transfers the leadership.
                 Step::HandOver => return Err(ReconfigError::NotLeader),
                 _ if !is_confirmed => {
                     self.catch_up_as_leader(Instant::now() + OWN_LOG_PATIENCE)

@@ -61,7 +61,7 @@ pub struct Metrics {
     pub sessions_resumed: AtomicU64,
     /// Sessions that became active again after most of their timeout had elapsed.
     pub sessions_near_expiry: AtomicU64,
-    /// Authentication failures with any scheme; see [`Metrics::on_auth_failed`].
+    /// Authentication failures with any scheme; see `Metrics::on_auth_failed`.
     pub auth_failed: AtomicU64,
     pub auth_failed_digest: AtomicU64,
     pub auth_failed_sasl: AtomicU64,

@@ -225,7 +225,7 @@ impl Frame {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: the body is not a valid `T`.
+    /// `WireError`: the body is not a valid `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, WireError> {
         decode(&self.body)
     }
@@ -240,7 +240,7 @@ impl Frame {
 ///
 /// # Errors
 ///
-/// [`WireError`]: the frame is too long. Nothing is appended in that case.
+/// `WireError`: the frame is too long. Nothing is appended in that case.
 pub fn encode<T: Serialize>(
     out: &mut BytesMut,
     kind: Kind,
@@ -286,7 +286,7 @@ fn announced_length(length: usize) -> Result<u32, WireError> {
 ///
 /// # Errors
 ///
-/// [`WireError`]: the body is not a valid `T`.
+/// `WireError`: the body is not a valid `T`.
 pub fn decode<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, WireError> {
     Ok(rmp_serde::from_slice(body)?)
 }
@@ -362,7 +362,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     ///
     /// # Errors
     ///
-    /// An I/O error, or a [`WireError`] wrapped in an [`io::Error`].
+    /// An I/O error, or a `WireError` wrapped in an [`io::Error`].
     pub async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
             if let Some(frame) = self.take()? {
@@ -503,7 +503,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: the frame is too long.
+    /// `WireError`: the frame is too long.
     pub fn queue<T: Serialize>(
         &mut self,
         kind: Kind,
@@ -521,7 +521,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: the frame is too long.
+    /// `WireError`: the frame is too long.
     pub fn queue_encoded(&mut self, kind: Kind, call: u64, body: &[u8]) -> Result<(), WireError> {
         let length = announced_length(HEAD_BYTES + body.len())?;
         let start = self.framing.begin(&mut self.buffer);
@@ -604,7 +604,7 @@ pub(crate) async fn send_first_frame<W: AsyncWrite + Unpin, T: Serialize>(
 ///
 /// # Errors
 ///
-/// An I/O error, or [`WireError::Magic`] if the other side is not a peer.
+/// An I/O error, or `WireError::Magic` if the other side is not a peer.
 pub async fn read_first_frame<R: AsyncRead + Unpin>(
     reader: &mut FrameReader<R>,
 ) -> io::Result<Frame> {

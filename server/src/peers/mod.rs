@@ -117,7 +117,7 @@ pub trait Service: Send + Sync + 'static {
 
     fn answer(&self, from: u64, request: PeerRequest) -> impl Future<Output = PeerResponse> + Send;
 
-    /// Serves a request from [`Peers::ask_extra`]. By default, every name is unknown.
+    /// Serves a request from `Peers::ask_extra`. By default, every name is unknown.
     fn answer_extra(
         &self,
         _from: u64,

@@ -68,7 +68,7 @@ impl Append {
     ///
     /// # Errors
     ///
-    /// [`WireError`]: the body is malformed.
+    /// `WireError`: the body is malformed.
     pub fn decode(body: BytesMut) -> Result<Self, WireError> {
         #[derive(Deserialize)]
         struct Borrowed<'a> {
@@ -164,7 +164,7 @@ pub struct SnapshotTaken {
 }
 
 /// A request to another server on the control lane. The variant names are part of the wire format
-/// and must not change. New requests use [`Peers::ask_extra`](super::Peers::ask_extra).
+/// and must not change. New requests use `Peers::ask_extra`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// Asks the leader to record activity of these sessions, confirm its leadership, and return its
@@ -318,7 +318,7 @@ pub struct Forward<'a>(pub &'a [Bytes]);
 ///
 /// # Errors
 ///
-/// [`WireError`]: the body is malformed.
+/// `WireError`: the body is malformed.
 pub fn decode_forward(mut body: BytesMut) -> Result<Vec<BytesMut>, WireError> {
     // A newtype around a sequence is encoded as the sequence.
     let borrowed: Vec<&[u8]> = decode(&body)?;

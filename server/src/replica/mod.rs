@@ -86,7 +86,7 @@ pub(crate) struct CommittedEntry {
 }
 
 /// What became of the commands that this server's connections have proposed, of one
-/// [`Replica::apply`].
+/// `Replica::apply_entries`.
 #[derive(Debug, Default)]
 pub struct Outcome {
     /// They had their turn, and whoever waited has been answered.

@@ -328,7 +328,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// [`TlsError`]: a file is unusable, and the previous credentials stay in use.
+    /// `TlsError`: a file is unusable, and the previous credentials stay in use.
     pub fn reload_certificates(&self) -> Result<bool, TlsError> {
         self.node.credentials().reload()
     }

@@ -269,7 +269,7 @@ impl KvClient {
         })
     }
 
-    /// Like [`Node::write_kv_while`], but shares the write path fairly with
+    /// Like `Node::write_kv_while`, but shares the write path fairly with
     /// other connections.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ use crate::system::tasks;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of [`Node::lock_history`].
+/// The result of [`Node::query_lock_history`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

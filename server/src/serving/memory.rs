@@ -1,7 +1,7 @@
 //! The memory budget: how much a server holds for its clients, and what that leaves for the stored data.
 //!
 //! The budget is divided into fixed pools, so that no kind of load and neither port can starve another. The pools count
-//! estimates; the [`backstop`] goes by the memory that the process really uses.
+//! estimates; the `backstop` goes by the memory that the process really uses.
 
 mod backstop;
 pub(crate) mod growth;

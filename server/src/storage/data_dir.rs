@@ -388,7 +388,7 @@ impl DataDir {
     }
 
     /// As [`DataDir::open_log`], with a last check before anything is changed: see
-    /// [`Log::open_after`].
+    /// `Log::open_after`.
     pub fn open_log_after<T>(
         &self,
         options: LogOptions,

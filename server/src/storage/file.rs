@@ -1,6 +1,6 @@
 //! The file system abstraction used by the storage layer.
 //!
-//! [`RealDisk`] uses the operating system, and `memory` simulates a disk that loses unsynced data.
+//! `RealDisk` uses the operating system, and `memory` simulates a disk that loses unsynced data.
 //! No method hides a failure, and none retries a sync: after a failed fsync the kernel may have
 //! dropped the data and report success the next time (Rebello et al., "Can Applications Recover
 //! from fsync Failures?", ATC 2020).

@@ -2,8 +2,8 @@
 //! any point, the next startup has either all the old files or the completed move.
 //!
 //! Files are renamed into a new subdirectory and never deleted. The identity file is moved first,
-//! to `leaving.<folder>`, whose name records the destination of the rest. [`finish`] checks for it
-//! at each startup and moves the remaining files. New files are staged in the directory [`NEXT`]
+//! to `leaving.<folder>`, whose name records the destination of the rest. `finish` checks for it
+//! at each startup and moves the remaining files. New files are staged in the directory `NEXT`
 //! until they are complete. Once all old files are moved, the name becomes `arriving.<folder>`, and
 //! the new files are moved in, their identity last.
 //!

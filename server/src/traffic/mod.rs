@@ -1,6 +1,6 @@
 //! What each client connection uses, and how much it may use. The ZooKeeper and etcd ports share all of it.
 //!
-//! Each connection is a [`Client`]. Its requests are counted, checked against the limits that operators have set, and its
+//! Each connection is a `Client`. Its requests are counted, checked against the limits that operators have set, and its
 //! writes share the write path fairly with those of other connections. Nothing here does I/O or reads the state: callers
 //! pass in the time and the facts.
 

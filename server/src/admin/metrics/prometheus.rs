@@ -54,7 +54,7 @@ pub(crate) fn page(server: &Node, visitor: &Visitor, wanted: &Wanted) -> String 
     render_families(server, &families(server, visitor), wanted)
 }
 
-/// Like [`page`], but names no znode or key, for readers who may not be allowed to see them.
+/// Like `page`, but names no znode or key, for readers who may not be allowed to see them.
 pub fn page_without_paths(server: &Node, wanted: &Wanted) -> String {
     let mut families = families(server, &Visitor::default());
     families.iter_mut().for_each(Family::hide_paths);

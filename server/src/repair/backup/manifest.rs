@@ -14,7 +14,7 @@ pub(super) const BYTES_MAX: u64 = 16 << 20;
 /// The contents of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// [`FORMAT_VERSION`].
+    /// `FORMAT_VERSION`.
     pub quorate_backup: u32,
     /// The ensemble's id in hexadecimal, as everywhere else where people read it.
     pub ensemble: String,

@@ -1,7 +1,7 @@
 //! Backups: one file in the format of a server's own files, made while it runs.
 //!
 //! A [`Source`] is either a new snapshot with an empty log, or the server's snapshots and log as far as they will not
-//! change any more. [`save`] copies it into an [`Archive`], which can be read like a data directory, without unpacking it.
+//! change any more. [`save()`] copies it into an [`Archive`], which can be read like a data directory, without unpacking it.
 //! [`restore`] makes a new ensemble of it in an empty directory. `schedule` has a running server make backups, and deletes
 //! old ones.
 //!

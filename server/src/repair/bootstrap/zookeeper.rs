@@ -1,7 +1,7 @@
 //! Migration from Apache ZooKeeper: the first startup with its `zoo.cfg` continues from its data.
 //!
 //! ZooKeeper's files are only read. After the migration this server has its own data and
-//! ZooKeeper's is outdated, so [`fence`] keeps ZooKeeper from starting on it. A marker file records
+//! ZooKeeper's is outdated, so `fence` keeps ZooKeeper from starting on it. A marker file records
 //! the migration: if this server's data is lost, it must not migrate again as if nothing had been
 //! written since.
 //!
@@ -9,7 +9,7 @@
 //! written since, and if so migrates again. The check compares zxids, which never decrease across a
 //! migration or an export.
 //!
-//! ZooKeeper may also have run again without an export, where there was no fence: see [`Resumed`].
+//! ZooKeeper may also have run again without an export, where there was no fence: see `Resumed`.
 
 use std::cell::Cell;
 use std::fs;

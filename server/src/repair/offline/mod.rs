@@ -183,7 +183,7 @@ impl Folders {
         self.outlook()?.ok_or_else(|| self.no_log())
     }
 
-    /// Like [`Folders::whole_log`], but entries are read on demand instead of being loaded into memory.
+    /// Like `Folders::whole_log`, but entries are read on demand instead of being loaded into memory.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! How much memory clients may take up, all of them together.
 //!
-//! [`ReceiveBudget`] is for long requests on their way in, [`ProposalBudget`] for commands on their way through
-//! the log, [`SendBudget`] for replies and events that clients have not read. What one connection may have of
+//! `ReceiveBudget` is for long requests on their way in, `ProposalBudget` for commands on their way through
+//! the log, `SendBudget` for replies and events that clients have not read. What one connection may have of
 //! each is bounded by its outbox.
 
 pub(crate) mod buffers;

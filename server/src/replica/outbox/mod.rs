@@ -6,7 +6,7 @@
 //! for a reply, so they precede any reply that shows their change.
 //!
 //! The outbox is bounded: a client that does not read is disconnected at `bytes_max`. Backpressure
-//! starts much earlier ([`Inner::is_congested`]). The server then stops reading requests and
+//! starts much earlier (`Inner::is_congested`). The server then stops reading requests and
 //! postpones the replies that can wait, so a client that merely sends faster than it reads is
 //! slowed down instead of disconnected.
 //!

@@ -124,7 +124,7 @@ impl Credentials {
     ///
     /// # Errors
     ///
-    /// [`TlsError`]; the previous credentials stay in use.
+    /// `TlsError`; the previous credentials stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
         // Load the revocation lists first, so that a new CA is never trusted without its list.
         let mut revoked = self.reload_revocations();

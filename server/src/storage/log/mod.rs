@@ -6,7 +6,7 @@
 //! thread writes small batches itself if it is allowed to block. Entries are readable as soon as
 //! they are queued. After a failed write or sync, every call fails, nothing is retried, and the
 //! fatal hook is called once. Segments are preallocated so that a full disk is detected early: see
-//! [`Log::space`]. See `segment` and `entry` for the format, and `recovery` for crash recovery.
+//! `Log::space`. See `segment` and `entry` for the format, and `recovery` for crash recovery.
 
 mod contents;
 mod entry;
@@ -82,7 +82,7 @@ pub struct LogOptions {
     pub queue_bytes_max: usize,
     /// Maximum bytes of durable entries to cache for a lagging follower.
     pub cache_bytes_max: usize,
-    /// With less space than this in the current segment and no next one, [`Log::space`] reports
+    /// With less space than this in the current segment and no next one, `Log::space` reports
     /// `false`.
     pub reserve_bytes: u64,
     /// Delay between attempts to allocate a segment on a full disk.
@@ -289,7 +289,7 @@ enum Operation {
 
 impl Log {
     /// Queues entries, which must follow the last one without a gap. They are readable immediately;
-    /// `done` is called when they are durable. Applies no backpressure: see [`Log::wait_for_room`].
+    /// `done` is called when they are durable. Applies no backpressure: see `Log::wait_for_room`.
     pub fn append(
         &self,
         entries: impl IntoIterator<Item = LogEntry>,

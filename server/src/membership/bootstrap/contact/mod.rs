@@ -1,6 +1,6 @@
 //! What a server publishes to servers that share no ensemble with it, and what it observes of them.
 //!
-//! These modules gather the inputs of [`rules`](super::rules), before the server has an ensemble and while it runs.
+//! These modules gather the inputs of `rules`, before the server has an ensemble and while it runs.
 
 pub mod discovery;
 pub(crate) mod etcd_history;
