@@ -47,6 +47,16 @@
 //! To run servers in tests, use the `quorate-testing` crate instead. The other modules are public for Quorate's own crates, and
 //! change in any release.
 
+#![cfg_attr(
+    not(all(feature = "http", feature = "tls")),
+    allow(
+        dead_code,
+        unused_imports,
+        unreachable_pub,
+        reason = "shared code has items that only these features use"
+    )
+)]
+
 pub mod admin;
 mod archive;
 pub mod clients;
