@@ -86,7 +86,7 @@ impl ServerTls {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HttpTls {
+pub struct HttpTls {
     #[cfg_attr(not(feature = "http"), expect(dead_code))]
     pub(crate) admin: Option<Arc<Credentials>>,
     pub(crate) metrics: Option<Arc<Credentials>>,
