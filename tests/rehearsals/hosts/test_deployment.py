@@ -26,14 +26,12 @@ def test_deploy_the_last_release(ensemble, released_package):
 
 
 def test_upgrade_roll_back_and_upgrade_again(ensemble, package, released_package):
-    setting = section(UPGRADE, "Roll back an upgrade").inline("extendedWrites")
     with ensemble.holding_a_lock():
         ensemble.roll(package=package)
         assert_installed_version_runs(ensemble)
-        ensemble.roll(setting)
         ensemble.roll(package=released_package)
         assert_installed_version_runs(ensemble)
-        ensemble.roll(remove=[setting.partition("=")[0]], package=package)
+        ensemble.roll(package=package)
         assert_installed_version_runs(ensemble)
 
 
