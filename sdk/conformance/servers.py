@@ -13,7 +13,9 @@ from tests.support.product import ENVIRONMENT, QUORATE, free_port, serve
 
 LIMIT_S = 90
 ZOOKEEPER = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dzookeeper.preAllocSize=1024"]
-ZOOKEEPER += ["-cp", "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"]
+# The manifest of Debian's zookeeper.jar omits these parts of Netty, which TLS needs.
+JARS = ["zookeeper", "slf4j-simple", "netty-codec", "netty-resolver", "netty-transport-native-unix-common"]
+ZOOKEEPER += ["-cp", ":".join(f"/usr/share/java/{it}.jar" for it in JARS)]
 ZOOKEEPER += ["org.apache.zookeeper.server.quorum.QuorumPeerMain"]
 ZOOKEEPER_SETTINGS = ["tickTime=2000", "initLimit=30", "syncLimit=5", "maxClientCnxns=0", "admin.enableServer=false"]
 
