@@ -1,4 +1,4 @@
-//! The answers of the HTTP port: ZooKeeper's keys, in its order.
+//! Responses of the admin HTTP port, with ZooKeeper's keys in ZooKeeper's order.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::raft::leadership::Leadership;
 use crate::replica::outbox::Outbox;
 use crate::serving::node::Node;
 
-/// Keys and values.
+/// The ordered key-value pairs of a response.
 pub(super) type Data = Vec<(String, Json)>;
 
 fn data<const N: usize>(entries: [(&str, Json); N]) -> Data {
@@ -33,7 +33,7 @@ pub(super) fn fields(object: serde_json::Value) -> Data {
 }
 
 pub(super) fn configuration(server: &Node) -> Data {
-    // As in `conf`, with other names.
+    // Maps the keys of the `conf` four-letter word to their JSON names.
     const NAMES: [(&str, &str); 15] = [
         ("clientPort", "client_port"),
         ("dataDir", "data_dir"),
@@ -143,7 +143,7 @@ pub(super) fn dirs(server: &Node) -> Data {
 }
 
 pub(super) fn dump(server: &Node, visitor: &Visitor) -> Data {
-    // Only the leader knows when sessions end.
+    // Only the leader knows when sessions expire.
     let expiries = match server.consensus.role() {
         Role::Leader => listings::expiries_by_time(server),
         _ => BTreeMap::new(),
@@ -168,7 +168,7 @@ pub(super) fn environment() -> Data {
         .collect()
 }
 
-/// Java's, as far as they mean anything here.
+/// Returns the subset of Java's system properties that applies to this server.
 pub(super) fn system_properties() -> Data {
     let mut properties = environment();
     properties.retain(|(key, _)| key.starts_with("os.") || key.starts_with("user."));
@@ -180,7 +180,7 @@ pub(super) fn digests(server: &Node) -> Data {
     let digests = server.replica.digests().into_iter().map(|(zxid, digest)| {
         Json::Object(data([
             ("zxid", zxid.0.into()),
-            // Java has no other whole numbers.
+            // Java has no unsigned integers.
             ("digest", digest.cast_signed().into()),
             ("digest_version", 2.into()),
         ]))
@@ -192,7 +192,7 @@ pub(super) fn trace_mask(mask: i64) -> Data {
     data([("tracemask", mask.into())])
 }
 
-/// The settings that count, and not the file, which may have secrets.
+/// Returns the effective settings instead of the configuration file, which may contain secrets.
 pub(super) fn initial_configuration(server: &Node) -> Data {
     data([("initial_configuration", status::conf(server).into())])
 }
@@ -210,7 +210,7 @@ pub(super) fn last_snapshot(server: &Node) -> Data {
     ])
 }
 
-/// `None` for a server that is no ensemble.
+/// Describes the current leader. Returns `None` on a standalone server.
 pub(super) fn leader(server: &Node) -> Option<Data> {
     if !server.is_ensemble() {
         return None;
@@ -235,7 +235,7 @@ pub(super) fn leader(server: &Node) -> Option<Data> {
     ]))
 }
 
-/// The members that the ensemble has agreed on.
+/// Returns the ensemble's committed membership.
 fn members(server: &Node) -> Vec<Member> {
     let text = status::membership(server);
     let lines = text.lines().filter_map(|line| {
@@ -245,7 +245,7 @@ fn members(server: &Node) -> Vec<Member> {
     lines.collect()
 }
 
-/// As `mntr` has it.
+/// Returns the values of `mntr`, without the `zk_` prefix.
 pub(super) fn monitor(server: &Node, visitor: &Visitor) -> Data {
     let text = monitor::mntr(server, visitor);
     let lines = text.lines().filter_map(|line| line.split_once('\t'));
@@ -256,7 +256,8 @@ pub(super) fn monitor(server: &Node, visitor: &Visitor) -> Data {
     figures.collect()
 }
 
-/// Observers are followers like others here, and the leader does not count what it sends to each.
+/// Reports the number of synced observers. The list is always empty: the leader treats observers
+/// like other followers and keeps no per-observer traffic counters.
 pub(super) fn observers(server: &Node) -> Data {
     let followers = server.leadership.followers();
     let synced = followers.map_or(0, |followers| followers.synced_observers);
@@ -385,7 +386,7 @@ pub(super) fn watch_summary(server: &Node) -> Data {
     ])
 }
 
-/// The addresses of one port, with all that ZooKeeper's answers have of them.
+/// Renders the addresses of one port with all the fields that ZooKeeper's responses have.
 fn peer_addresses<'a>(addresses: impl Iterator<Item = (&'a str, u16)>) -> Json {
     let addresses: Vec<(&str, u16)> = addresses.collect();
     let texts = || {
@@ -415,7 +416,7 @@ fn peer_addresses<'a>(addresses: impl Iterator<Item = (&'a str, u16)>) -> Json {
     ]))
 }
 
-/// What ZooKeeper's protocol would be at. Raft has no phases between election and broadcast.
+/// Reports the equivalent ZAB state. Raft has no phases between election and broadcast.
 pub(super) fn zab_state(server: &Node) -> Data {
     if !server.is_ensemble() {
         return data([("voting", false.into()), ("zabstate", "".into())]);

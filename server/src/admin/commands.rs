@@ -10,14 +10,14 @@ use super::visitor::Visitor;
 use super::{limits, sessions};
 use crate::serving::node::Node;
 
-/// How a command is asked for.
+/// The HTTP method that a command requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Method {
     Get,
     Post,
 }
 
-/// Who may ask.
+/// Who may run a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Anybody,
@@ -31,11 +31,11 @@ pub(super) enum Access {
 /// What a command does.
 #[derive(Clone, Copy)]
 pub(super) enum Act {
-    /// Says what every process can say.
+    /// Reports on the process, and needs no running server.
     OfTheProcess(fn() -> Data),
-    /// Says something of a server that serves.
+    /// Reports on a server that is serving clients.
     Look(fn(&Node) -> Data),
-    /// The same, or why not.
+    /// Like `Look`, but receives the query string and may fail.
     Ask(fn(&Node, &Query) -> Result<Data, String>),
     /// Like `Look`, for a response whose size depends on clients.
     List(Listed, fn(&Node, &Visitor) -> Data),
@@ -70,7 +70,7 @@ impl Act {
 
 /// A command.
 pub(super) struct Command {
-    /// The first is the one that answers have.
+    /// The name and its aliases. Responses use the first.
     pub(super) names: &'static [&'static str],
     pub(super) method: Method,
     pub(super) access: Access,
@@ -121,7 +121,7 @@ const fn open(names: &'static [&'static str], act: Act) -> Command {
     }
 }
 
-/// All of them, in the order in which they are listed.
+/// All commands, in the order in which the index page lists them.
 pub(super) static COMMANDS: &[Command] = &[
     on_all_data(Method::Get, &["backup"], Act::Backup),
     look(&["configuration", "conf", "config"], answers::configuration),
@@ -158,7 +158,7 @@ pub(super) static COMMANDS: &[Command] = &[
     open(
         &["leader", "lead"],
         Act::Ask(|server, _| {
-            // ZooKeeper's words for a server that is no ensemble.
+            // ZooKeeper's error message on a standalone server.
             answers::leader(server).ok_or_else(|| "server is not initialized".to_owned())
         }),
     ),
@@ -171,7 +171,7 @@ pub(super) static COMMANDS: &[Command] = &[
         &["move_leader", "move-leader"],
         Act::MoveLeader,
     ),
-    // No counters of single observers are kept.
+    // A no-op: there are no per-observer counters.
     reset(&["observer_connection_stat_reset", "orst"], |_| Data::new()),
     look(&["observers", "obsr"], answers::observers),
     act(
@@ -215,7 +215,7 @@ pub(super) static COMMANDS: &[Command] = &[
     look(&["zabstate"], answers::zab_state),
 ];
 
-/// The command of this name.
+/// Finds a command by its name or an alias.
 pub(super) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS
         .iter()
@@ -234,7 +234,7 @@ fn reset_figures(server: &Node) -> Data {
     Data::new()
 }
 
-/// `traceMask=306`.
+/// Sets the trace mask from a query such as `traceMask=306`.
 fn set_trace_mask(server: &Node, query: &Query) -> Result<Data, String> {
     let given = query.value("traceMask");
     let given = given.ok_or("setTraceMask requires long traceMask argument")?;
@@ -245,7 +245,7 @@ fn set_trace_mask(server: &Node, query: &Query) -> Result<Data, String> {
     Ok(answers::trace_mask(mask))
 }
 
-/// What stands behind the question mark: names and values as they are written.
+/// The raw query string of a URL, not percent-decoded.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Query(String);
 
@@ -273,7 +273,7 @@ impl Query {
     }
 }
 
-/// The text of an answer, with what every answer has.
+/// Renders a response as JSON, adding the `command` and `error` fields that every response has.
 pub(super) fn render(command: &str, mut data: Data, error: Option<&str>) -> String {
     data.push(("command".to_owned(), command.into()));
     data.push((
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_means_one_command_and_the_list_is_sorted() {
+    fn command_names_are_unique_and_sorted() {
         let mut names: Vec<&str> = COMMANDS
             .iter()
             .flat_map(|command| command.names)
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_find_their_words_in_an_answer() {
+    fn render_uses_the_json_layout_that_scripts_match() {
         let answer = render("ruok", Data::new(), None);
         assert_eq!(
             answer,
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_found_by_its_whole_name() {
+    fn query_value_matches_whole_parameter_names() {
         let query = Query::new(Some("verbose&traceMask=306&streaming=false"));
         assert_eq!(query.value("traceMask"), Some("306"));
         assert_eq!(query.value("verbose"), Some(""));

@@ -1,12 +1,13 @@
-//! The four-letter words: a client port's answers to administrators' scripts.
+//! Four-letter words: administrative commands on the client port.
 //!
-//! Shapes and names are ZooKeeper's, because monitors parse them. Each answer is text; the
-//! connection then closes. A word that the whitelist does not name is answered with a line that
+//! Formats and names match ZooKeeper's, because monitoring tools parse them. Each response is text,
+//! after which the connection closes. A word that is not whitelisted gets the rejection line that
 //! exporters look for.
 //!
-//! A process that runs answers all of them, from the moment its port is open. While it serves no
-//! clients, words that ask for what only a serving server has get ZooKeeper's sentence: scripts
-//! compare it as a whole, so nothing stands beside it, but for a second line where people look.
+//! The process responds to every word as soon as its port is open. While it is not serving clients,
+//! words that need a serving server get ZooKeeper's "not currently serving" message. Scripts
+//! compare the whole response, so only `srvr` and `stat`, which operators read, add a second line
+//! with the reason.
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
@@ -16,7 +17,7 @@ use super::{keeper, listings, monitor, peers, status};
 use crate::config::FourLetterWords;
 use crate::serving::node::Node;
 
-/// A command.
+/// A four-letter command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
     Ruok,
@@ -70,7 +71,7 @@ impl Word {
         (Self::Lgif, "lgif", Needs::Whitelist),
     ];
 
-    /// `None` for bytes that are no command, and so may be the length of a frame.
+    /// Returns `None` if the bytes are not a command, in which case they may be a frame length.
     pub fn parse(bytes: &[u8; 4]) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -92,14 +93,15 @@ enum Needs {
     Whitelist,
 }
 
-/// ZooKeeper's, for a server that runs and serves nobody. Readiness probes wait for as long as this is
-/// all that `mntr` says.
+/// ZooKeeper's response from a server that is running but not serving clients. Readiness probes
+/// keep waiting while `mntr` returns exactly this text.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
-/// Why a server that has not started serves nobody.
+/// The reason reported during startup for not serving clients.
 const STARTING: &str = "the server is starting: it is loading its data or waiting for its peers";
 
-/// The answer to `word`; `None` while more of the command (`stmk`'s mask, the number) is to come.
+/// Returns the response to `word`, or `None` if its argument `number` (the mask of `stmk`) has not
+/// arrived yet.
 pub fn respond(
     server: &Node,
     visitor: &Visitor,
@@ -159,7 +161,7 @@ pub fn respond(
     })
 }
 
-/// As [`respond`], with what only the leader knows.
+/// Like [`respond`], but `peer` also includes the member states that only the leader knows.
 pub(crate) async fn answer_by_leader(
     server: &Node,
     visitor: &Visitor,
@@ -175,7 +177,7 @@ pub(crate) async fn answer_by_leader(
     }
 }
 
-/// As [`respond`], from a server that is yet to find out how it starts.
+/// Like [`respond`], for a server that has not finished starting.
 pub(crate) fn answer_early(
     words: &FourLetterWords,
     trace_mask: &AtomicI64,
@@ -187,26 +189,30 @@ pub(crate) fn answer_early(
         .or_else(|| of_the_process(trace_mask, word, number))
 }
 
-/// What is said instead if `word` is not allowed. Three always are: `zkServer.sh status` asks `srvr`, clients that
-/// read without a majority look for a better server by `isro`, and `quorate health` has to know of all servers by `peer`.
+/// Returns the rejection message if `word` is not whitelisted.
+///
+/// Three words are always allowed: `zkServer.sh status` sends `srvr`, read-only clients use `isro`
+/// to find a read-write server, and `quorate health` discovers all servers with `peer`.
 fn refusal(words: &FourLetterWords, word: Word) -> Option<String> {
     let (name, needs) = word.row();
     let is_allowed = needs == Needs::Nothing || words.allows(name);
     (!is_allowed).then(|| format!("{name} is not executed because it is not in the whitelist.\n"))
 }
 
-/// What a server that serves nobody says instead; `None` for words that need no service.
+/// Returns the response of a server that is not serving clients, or `None` if `word` works
+/// regardless.
 fn excuse(word: Word, why: &str) -> Option<String> {
     match word {
         Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk => None,
         Word::Isro => Some("null".to_owned()),
-        // People read these two; programs look for a line in them that is not there.
+        // Operators read these two, so add the reason. Programs only search them for a line that is
+        // absent here.
         Word::Srvr | Word::Stat => Some(format!("{NOT_SERVING}{why}\n")),
         _ => Some(NOT_SERVING.to_owned()),
     }
 }
 
-/// The words that any process answers alike.
+/// Responds to the words that do not need a running server.
 fn of_the_process(trace_mask: &AtomicI64, word: Word, number: Option<i64>) -> Option<String> {
     match word {
         Word::Ruok => Some("imok".to_owned()),
@@ -227,7 +233,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn a_word_is_known_by_its_four_letters_and_in_no_other_case() {
+    fn parse_recognizes_every_word_in_lowercase_only() {
         for (word, name, _) in Word::ALL {
             let bytes: [u8; 4] = name.as_bytes().try_into().expect("four letters");
             assert_eq!(Word::parse(&bytes), Some(word));
@@ -246,14 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn the_length_of_a_frame_within_the_usual_limit_is_no_word() {
+    fn parse_does_not_mistake_frame_lengths_for_words() {
         for length in [0, 44, 45, 0xf_ffff_u32, 0x0fff_ffff] {
             assert_eq!(Word::parse(&length.to_be_bytes()), None);
         }
     }
-    /// Some of the others look at every watch, and some change what monitors see.
+    /// Some of the other words scan every watch, and some reset the statistics that monitors read.
     #[test]
-    fn only_srvr_and_isro_are_answered_unless_more_is_asked_for() {
+    fn only_srvr_isro_and_peer_are_allowed_by_default() {
         let words = Config::load(None, &[]).unwrap().0.four_letter_words;
         let answered = Word::ALL
             .into_iter()

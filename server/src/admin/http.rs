@@ -1,8 +1,9 @@
-//! Serves HTTP on a port, within bounds.
+//! An HTTP server with resource limits.
 //!
-//! What is answered is the router's business. Here it is seen to that nobody keeps others out: there are so
-//! many connections at most, a request's head has to arrive in time, and a client has to take its answer. When
-//! all connections are in use the oldest makes room, so that a probe gets through whoever else there is.
+//! The router produces the responses. This module keeps one client from starving the others: it
+//! limits the number of connections, and times out clients that are slow to send request headers or
+//! to read a response. At the connection limit the oldest connection is evicted, so that a probe
+//! always gets through.
 
 use std::collections::VecDeque;
 use std::error::Error as _;
@@ -28,23 +29,24 @@ use crate::system::network::tls::{TlsSocket, is_refusal};
 use crate::system::network::{Listener, Stream, SystemNetwork, listen_at};
 use crate::system::tasks::on_this_host;
 
-/// Probes, scrapers and people: more than there ever are.
+/// Well above what probes, scrapers and operators need.
 const CONNECTIONS_MAX: usize = 128;
-/// Of a request's head: far more than any client of ours sends, and little for so many connections.
+/// Size limit for a request's line and headers: far more than our clients send, yet little memory
+/// at `CONNECTIONS_MAX` connections.
 const HEAD_BYTES_MAX: usize = 32 * 1024;
-/// How long answers may take to leave when the server stops.
+/// How long in-flight responses may take to finish at shutdown.
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
 /// How long accepting pauses when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections that wait to be accepted.
+/// The listen backlog.
 const BACKLOG: u32 = 128;
 /// How often to retry a port that another program is using.
 pub(super) const BIND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Who has sent a request. Handlers find it among the request's extensions.
+/// The sender of a request. Handlers find it in the request's extensions.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Where the connection comes from, whatever a header claims.
+    /// The connection's remote address. Forwarding headers are ignored.
     pub address: SocketAddr,
     transfers: Arc<AtomicUsize>,
     /// Set if the port accepts TLS.
@@ -55,7 +57,7 @@ pub struct Peer {
 impl std::panic::UnwindSafe for Peer {}
 impl std::panic::RefUnwindSafe for Peer {}
 
-/// Something long is on its way on a connection, which therefore does not make room for others.
+/// A guard that protects a connection from eviction during a long transfer.
 #[derive(Debug)]
 pub struct Transfer(Arc<AtomicUsize>);
 
@@ -71,7 +73,7 @@ impl Peer {
         tls.is_some_and(|tls| tls.peer_certificate().is_some())
     }
 
-    /// As long as the result lives, the connection stays.
+    /// Protects the connection from eviction until the returned guard is dropped.
     pub fn begin_transfer(&self) -> Transfer {
         self.transfers.fetch_add(1, Relaxed);
         Transfer(Arc::clone(&self.transfers))
@@ -84,7 +86,7 @@ impl Drop for Transfer {
     }
 }
 
-/// A connection, as the others see it.
+/// The accept loop's handle to an open connection.
 struct Open {
     cut: CancellationToken,
     transfers: Weak<AtomicUsize>,
@@ -114,7 +116,8 @@ pub(super) async fn listen(address: SocketAddr, name: &str, advice: &str) -> Lis
     }
 }
 
-/// Answers requests until `stop`. `idle` is how long a client may say nothing, or take nothing.
+/// Serves requests until `stop` is cancelled. `idle` is the timeout for a client that sends no
+/// request or does not read its response.
 pub async fn serve(listener: Listener, router: Router, idle: Duration, stop: CancellationToken) {
     serve_with(listener, router, idle, |stream| stream, stop).await;
 }
@@ -199,10 +202,10 @@ async fn converse(
     let service = TowerToHyperService::new(router.layer(Extension(peer)));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        // Also between two requests.
+        // Also applies between two requests on a connection.
         .header_read_timeout(idle)
         .max_buf_size(HEAD_BYTES_MAX)
-        // `printf 'GET ...' | nc` has said all it has to say.
+        // `printf 'GET ...' | nc` closes its sending side before it reads the response.
         .half_close(true)
         .serve_connection(io, service);
     tokio::pin!(connection);
@@ -227,11 +230,11 @@ async fn converse(
     }
 }
 
-/// A stream whose other side has to take what it is sent.
+/// A stream whose writes time out if the peer stops reading.
 struct Impatient<S> {
     io: S,
     limit: Duration,
-    /// Set while nothing can be sent.
+    /// The write timeout, set while a write is blocked.
     waits: Option<Pin<Box<Sleep>>>,
 }
 

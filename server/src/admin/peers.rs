@@ -1,9 +1,9 @@
-//! `peer`: all servers of the ensemble in a few lines, from any of them.
+//! The `peer` four-letter word: a summary of the whole ensemble, available from any server.
 //!
-//! The first line is `server_id`, a tab and this server's id. Then, if there is a leader, each server has a line:
-//! `server.N`, `participant` or `observer`, how it is, and the last zxid that it has on its disk. Whoever leads says how
-//! they are, so all servers say the same. The leader adds a line if a membership change is stuck: `stuck`, the seconds
-//! without progress, and the reason.
+//! The first line is `server_id`, a tab and this server's id. Then, if there is a leader, each
+//! server has a line: `server.N`, `participant` or `observer`, its state, and the last zxid on its
+//! disk. The states come from the leader, so all servers report the same. The leader adds a line if
+//! a membership change is stuck: `stuck`, the seconds without progress, and the reason.
 //!
 //! The line `diagnosis` has this server's [`Diagnosis`](crate::health::diagnosis::Diagnosis) as JSON.
 //!
@@ -18,7 +18,7 @@ use crate::peers::wire::MemberState;
 use crate::serving::node::Node;
 use crate::system::text::printable;
 
-/// `states` are the leader and what it says, if it says anything.
+/// Renders the response. `states` holds the leader's id and its view of the members, if available.
 pub(super) fn peer(server: &Node, states: Option<(u64, Vec<MemberState>)>) -> String {
     let mut text = format!("server_id\t{}\n", server.config.server_id);
     if let Some((leader, members)) = states {
@@ -88,7 +88,7 @@ fn how(member: &MemberState, leader: u64) -> &'static str {
         MemberState {
             is_heard: false, ..
         } => "silent",
-        // It gets its vote when it has caught up.
+        // A participant becomes a voter once it has caught up.
         MemberState {
             is_observer: false,
             votes: false,

@@ -1,10 +1,11 @@
-//! Every metric, once: its name, its kind, what it means, and where its value comes from.
+//! The catalogue of all metrics: the name, type, help text and source of each.
 //!
-//! First those of ZooKeeper 3.9, under its names. Those of parts that this server does not have are in
-//! [`absent`]. Then this server's own, which begin with `quorate_` or `process_`.
+//! ZooKeeper 3.9's metrics come first, under ZooKeeper's names. Metrics of components that this
+//! server lacks are in [`absent`]. This server's own metrics follow, and begin with `quorate_` or
+//! `process_`.
 //!
-//! Reading them takes no lock for longer than it takes to copy a few numbers, however many sessions, watches
-//! and znodes there are.
+//! Collection holds a lock only long enough to copy a few numbers, regardless of the number of
+//! sessions, watches and znodes.
 
 mod absent;
 mod etcd;
@@ -23,7 +24,8 @@ use crate::serving::node::Node;
 use crate::system::summary::Summary;
 use crate::system::times::Times;
 
-/// All metrics of a server as they are now, with aliases for the paths that `visitor` may not read.
+/// Collects the current values of all metrics, with aliases for the paths that `visitor` may not
+/// read.
 pub(crate) fn families(server: &Node, visitor: &Visitor) -> Vec<Family> {
     let mut sheet = Sheet::default();
     gauges(server, &mut sheet);
@@ -76,7 +78,7 @@ fn archive(server: &Node, sheet: &mut Sheet) {
     );
 }
 
-/// What is collected.
+/// The metrics collected so far.
 #[derive(Default)]
 struct Sheet(Vec<Family>);
 
@@ -105,7 +107,7 @@ impl Sheet {
         self.add(name, help, Samples::Numbers(numbers));
     }
 
-    /// The last, the largest and the smallest; -1 before the first.
+    /// Adds gauges for the last, maximum and minimum size. Each is -1 before the first sample.
     fn sizes(&mut self, names: [&'static str; 3], help: &'static str, sizes: &SharedSizes) {
         let sizes = sizes.read();
         let sizes = sizes.map(|sizes| [sizes.last, sizes.max, sizes.min].map(Number::from));
@@ -229,7 +231,7 @@ fn gauges(server: &Node, sheet: &mut Sheet) {
     );
 }
 
-/// What only a member of an ensemble has, and most of it only its leader.
+/// Adds the metrics of an ensemble member. Most exist only on the leader.
 fn ensemble(server: &Node, sheet: &mut Sheet) {
     sheet.gauge(
         "quorum_size",
@@ -485,7 +487,7 @@ fn summaries(server: &Node, sheet: &mut Sheet) {
     );
 }
 
-/// What happens once, at the start.
+/// Adds the metrics that are recorded once, at startup.
 fn loaded(loading: Option<Loading>, sheet: &mut Sheet) {
     let time = |of: fn(&Loading) -> std::time::Duration| {
         let mut times = Times::default();

@@ -1,4 +1,4 @@
-//! One metric with all that it says, and how `mntr` prints it.
+//! Metric families, and their `mntr` format.
 
 use std::fmt::{self, Write as _};
 
@@ -6,7 +6,7 @@ use crate::admin::visitor::PathFilter;
 use crate::system::summary::Summary;
 use crate::system::times::Times;
 
-/// A metric: its name, what it means, and what it is just now.
+/// A metric's name, help text and current samples.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Family {
     pub(crate) name: &'static str,
@@ -16,9 +16,9 @@ pub(crate) struct Family {
 
 /// Except in [`Samples::ByKey`], the only label whose value may be a znode path or an etcd key.
 pub(crate) const PATH_LABEL: &str = "directory";
-/// Its one sample applies to the whole tree, and the path is only a hint.
+/// This metric's single sample applies to the whole tree, and the path is only a hint.
 pub(crate) const SEQUENCE_NUMBERS_LEFT: &str = "quorate_sequence_numbers_left";
-/// Its labels name users, addresses and paths.
+/// This metric's labels name users, addresses and paths.
 pub(crate) const LIMIT_EXCEEDED: &str = "quorate_limit_exceeded_total";
 
 impl Family {
@@ -73,36 +73,36 @@ impl Family {
 /// The values of a metric, by its kind.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Samples {
-    /// It only grows, until the server restarts.
+    /// Increases monotonically until the server restarts.
     Counter(u64),
     Gauge(Number),
-    /// One of ZooKeeper's summaries of times, which are in milliseconds.
+    /// A ZooKeeper-style summary of durations, reported in milliseconds.
     Times(Box<Times>),
-    /// One of its summaries of anything else.
+    /// A ZooKeeper-style summary of values other than durations.
     Numbers(Summary),
-    /// One of those for each key. `mntr` puts the key in the name, and Prometheus in the label `key`.
+    /// One summary per key. `mntr` puts the key in the name, and Prometheus in the label `key`.
     ByKey(Vec<(String, Summary)>),
-    /// Labels and what they stand for. Not in `mntr`, whose readers know no labels; nor are those below.
+    /// Labelled counters. `mntr` has no labels, so it omits this variant and the following ones.
     Counters(Vec<(Labels, Number)>),
     Gauges(Vec<(Labels, Number)>),
-    /// Times in seconds.
+    /// Durations in seconds.
     Histograms(Vec<(Labels, Histogram)>),
 }
 
-/// Names and values.
+/// Label names and values.
 pub(crate) type Labels = Vec<(&'static str, String)>;
 
-/// How many values lie up to each bound.
+/// A distribution of values over buckets.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Histogram {
-    /// Each bound with the number of values between it and the one before.
+    /// Each bucket's upper bound and count. The counts are not cumulative.
     pub(crate) buckets: Vec<(f64, u64)>,
-    /// Beyond the last bound.
+    /// The number of values above the last bound.
     pub(crate) beyond: u64,
     pub(crate) sum: f64,
 }
 
-/// Printed as Java does.
+/// A metric value, formatted as Java formats it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Number {
     Whole(i64),
@@ -139,7 +139,7 @@ impl fmt::Display for Number {
     }
 }
 
-/// The lines that `mntr` has for a metric: names without their prefix, and values.
+/// Returns a metric's `mntr` lines as names, without the `zk_` prefix, and values.
 pub(crate) fn lines_of_mntr(family: &Family) -> Vec<(String, Number)> {
     let name = family.name;
     match &family.samples {
