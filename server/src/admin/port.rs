@@ -1,10 +1,12 @@
-//! The HTTP port for administrators and probes.
+//! The admin HTTP port, which also serves health probes.
 //!
-//! It is there from before the data are read until after the last client has left, so that a probe has an answer in
-//! every phase. Should another program have the port, clients are served all the same, and it is tried again.
+//! The port opens before the data is loaded and closes after the last client has disconnected, so
+//! that probes get a response in every phase. If another program holds the port, binding is retried
+//! and clients are unaffected.
 //!
-//! If the port accepts only TLS, a second listener on loopback serves the commands of this machine, which have the local key and
-//! need no certificate. So a server can be drained and backed up even after its certificate has expired.
+//! If the port accepts only TLS, a second listener on loopback serves local commands, which present
+//! the local key and need no certificate. A server can therefore be drained and backed up even
+//! after its certificate has expired.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -39,7 +41,7 @@ use crate::system::network::tls::PlainClients;
 use crate::system::network::{Listener, Stream};
 use crate::system::tasks;
 
-/// What is there to be asked.
+/// The server's lifecycle phase.
 #[derive(Clone)]
 enum Phase {
     Starting,
@@ -47,7 +49,7 @@ enum Phase {
     Stopping,
 }
 
-/// Dropping this closes the port.
+/// A handle to the admin port. Dropping it closes the port.
 pub struct AdminPort {
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -58,17 +60,18 @@ pub(super) struct Shared {
     pub(super) config: AdminSettings,
     pub(super) data_dir: PathBuf,
     pub(super) key: LocalKey,
-    /// When the last snapshot was taken; held while one is.
+    /// When the last snapshot was taken. Held while a snapshot is in progress.
     pub(super) snapshot: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     /// Held while a backup is prepared and sent.
     pub(super) backup: Arc<tokio::sync::Mutex<()>>,
     /// Held while the history is read and sent.
     pub(super) history: Arc<tokio::sync::Mutex<()>>,
-    /// Held while a listing is built, so that the next one is checked against the memory that this one has left.
+    /// Held while a listing is built, so that the next listing is checked against the memory that
+    /// remains.
     pub(super) listing: Arc<tokio::sync::Mutex<()>>,
     pub(super) refusals: LogLimit,
     hosts: AllowedHosts,
-    /// Held while a page of metrics is made: however many ask, one thread works for them.
+    /// Held while the metrics page is rendered, so that concurrent scrapes occupy only one thread.
     metrics: tokio::sync::Mutex<()>,
     phase: Mutex<Phase>,
     address: Mutex<Option<SocketAddr>>,
@@ -109,7 +112,7 @@ impl AdminPort {
         Self { shared, stop, task }
     }
 
-    /// Where it is, once it is open.
+    /// Returns the bound address, or `None` until the port is open.
     pub fn address(&self) -> Option<SocketAddr> {
         *self.shared.address.lock()
     }
@@ -129,13 +132,13 @@ impl AdminPort {
         self.shared.leave_key();
     }
 
-    /// The server is about to start again.
+    /// Marks the server as starting again, and removes the local key file.
     pub fn starts_again(&self) {
         *self.shared.phase.lock() = Phase::Starting;
         access::remove(&self.shared.data_dir);
     }
 
-    /// The server is about to stop.
+    /// Marks the server as stopping, and removes the local key file.
     pub fn stops(&self) {
         *self.shared.phase.lock() = Phase::Stopping;
         access::remove(&self.shared.data_dir);
@@ -160,7 +163,8 @@ impl Drop for AdminPort {
 
 async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: CancellationToken) {
     let config = &shared.config;
-    // For the phases in which no server is running. A server with these settings does not start either if they are unusable.
+    // Credentials for the phases in which no server is running. If these settings are unusable, the
+    // server fails to start too.
     let own = match crate::security::admin_credentials(config) {
         Ok(admin) => HttpTls {
             admin,
@@ -225,7 +229,7 @@ async fn serve(shared: Arc<Shared>, pages: Router, address: SocketAddr, stop: Ca
     tokio::join!(public, local);
 }
 
-/// Keeps a request from occupying a thread while long work holds the state.
+/// Keeps a request from blocking a thread while a long operation holds the state.
 async fn outside_pauses(
     State(shared): State<Arc<Shared>>,
     request: Request,
@@ -287,7 +291,8 @@ async fn check_key(State(shared): State<Arc<Shared>>, request: Request, next: Ne
     (StatusCode::UNAUTHORIZED, text).into_response()
 }
 
-/// Rejects a request under an unknown name. Probes and scrapes are exempt: they change nothing and name no paths.
+/// Rejects a request with an unknown `Host` header. Probes and scrapes are exempt: they change
+/// nothing and name no paths.
 async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let command = path.strip_prefix(shared.config.command_url.as_str());
@@ -301,7 +306,7 @@ async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: N
     (StatusCode::FORBIDDEN, text).into_response()
 }
 
-/// Waits for the port to be free, if it is not.
+/// Binds the admin port, retrying until it is free.
 async fn listen(address: SocketAddr) -> Listener {
     let advice = "change admin.serverPort or set admin.enableServer=false";
     http::listen(address, "admin", advice).await
@@ -309,7 +314,8 @@ async fn listen(address: SocketAddr) -> Listener {
 
 type Page = fn() -> MethodRouter<Arc<Shared>>;
 
-/// The pages that need no authority, and are served under any host name. `tests/end-to-end/entry_points/README.md` has the same rows.
+/// The pages that need no authorization and are served under any host name.
+/// `tests/end-to-end/entry_points/README.md` has the same rows.
 const PAGES: [(&str, Page); 4] = [
     ("/livez", || get(livez)),
     ("/metrics", || get(metrics)),
@@ -341,7 +347,8 @@ impl Shared {
         self.leave_key();
     }
 
-    /// Once the server has its folder for itself, and the port is open.
+    /// Writes the local key file, but only once the server owns its data directory and the port is
+    /// open.
     fn leave_key(&self) {
         let (Some(address), Ok(_)) = (*self.local_address.lock(), self.node()) else {
             return;
@@ -368,7 +375,7 @@ async fn readyz(State(shared): State<Arc<Shared>>, uri: Uri, headers: HeaderMap)
     answer_probe(&shared, question, &uri, &headers).await
 }
 
-/// The same question, answered as ClickHouse Keeper does.
+/// Reports readiness in ClickHouse Keeper's format.
 async fn ready(State(shared): State<Arc<Shared>>) -> Response {
     let (is_ready, role, has_leader) = match shared.node() {
         Ok(server) => (
@@ -390,13 +397,13 @@ async fn ready(State(shared): State<Arc<Shared>>) -> Response {
     (code, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
-/// Whether a word is in the query, with a value or without.
+/// Returns true if a query parameter starts with `word`.
 fn asks(uri: &Uri, word: &str) -> bool {
     uri.query()
         .is_some_and(|query| query.split('&').any(|part| part.starts_with(word)))
 }
 
-/// What Prometheus gets at its own port, for those who look now and then.
+/// Serves the same page as the Prometheus port, for occasional use.
 async fn metrics(
     State(shared): State<Arc<Shared>>,
     Extension(peer): Extension<Peer>,
@@ -481,7 +488,7 @@ fn as_json(report: &Report) -> String {
     format!("{all}\n")
 }
 
-/// In the form that Kubernetes' own components have. Problems are always told.
+/// Formats a report as Kubernetes components do. A failure lists all checks even without `verbose`.
 fn as_text(report: &Report, is_verbose: bool) -> String {
     if report.is_good() && !is_verbose {
         return "ok\n".to_owned();
@@ -497,7 +504,7 @@ fn as_text(report: &Report, is_verbose: bool) -> String {
     lines.chain([format!("check {verdict}\n")]).collect()
 }
 
-/// All commands are below a path that the configuration may choose.
+/// The fallback handler. It dispatches commands, whose URL prefix is configurable.
 async fn other(
     State(shared): State<Arc<Shared>>,
     Extension(peer): Extension<Peer>,

@@ -1,4 +1,4 @@
-//! Runs a command of the HTTP port, for whom it may be run.
+//! Authorizes and runs the commands of the admin port.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use crate::security::audit::{self, Record};
 use crate::serving::node::Node;
 use crate::system::tasks;
 
-/// How long `drain` may take if the request does not say.
+/// How long `drain` waits if the request has no `wait` parameter.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(20);
 const DRAIN_PATIENCE_MAX: Duration = Duration::from_secs(600);
-/// Of a snapshot, sent at a time.
+/// The chunk size for streaming a snapshot.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
@@ -44,26 +44,26 @@ const NO_RESTORE: &str = "Cannot restore into a running ensemble: its zxids woul
      it in version-2 of an empty dataDir and start the server there with quorate.ignoreMissingZookeeperLog=true. To add a tree to the running ensemble, use \
      `quorate import` or `quorate undo`.";
 
-/// What becomes of a command.
+/// The result of a command.
 pub(super) enum Outcome {
     Said(Data),
-    /// With a status that scripts look at.
+    /// An error message, with an HTTP status that scripts check.
     Failed(StatusCode, String),
     Backup(backup::Prepared),
     History(history::Accepted),
     Snapshot(Snapshot),
-    /// The same without the file.
+    /// A snapshot was taken, but the client did not request its contents.
     SnapshotTaken(Snapshot),
 }
 
 impl Outcome {
-    /// As ZooKeeper answers most of what goes wrong.
+    /// An error with status 200, which is how ZooKeeper reports most errors.
     fn error(text: impl Into<String>) -> Self {
         Self::Failed(StatusCode::OK, text.into())
     }
 }
 
-/// Answers one request for the command `name`; without a name, lists all.
+/// Handles a request for the command `name`. An empty name lists all commands.
 pub(super) async fn answer(
     shared: &Arc<Shared>,
     peer: &Peer,
@@ -116,7 +116,7 @@ pub(super) async fn answer(
     }
 }
 
-/// A page for people with a browser, as ZooKeeper has it.
+/// Renders an HTML index of the commands, as ZooKeeper does.
 fn list(command_url: &str) -> Response {
     let links = commands::COMMANDS.iter().map(|command| {
         let name = command.names[0];
@@ -191,7 +191,7 @@ pub(super) async fn run(
     }
     match command.act {
         Act::OfTheProcess(say) => Outcome::Said(say()),
-        // Some look at folders, others at every watch.
+        // These may block: some walk directories, and others scan every watch.
         Act::Look(look) => blocking(move || look(&server)).await,
         Act::Monitor => blocking(move || answers::monitor(&server, &visitor)).await,
         Act::List(listed, rows) => build_listing(shared, server, visitor, listed, rows).await,
@@ -281,7 +281,8 @@ fn disabled(by: &str) -> Outcome {
     )
 }
 
-/// Writes down who has asked for what. After wrong passwords the answer waits, the good one too.
+/// Logs and audits an authorization attempt. After wrong passwords from an address, its responses
+/// are delayed, even for a correct password.
 pub(super) async fn note(
     shared: &Shared,
     server: &Node,
@@ -305,7 +306,7 @@ pub(super) async fn note(
     }
     let address = [Id::ip(ip)];
     server.audit.add(Record {
-        // Whoever has shown the key of this machine is who runs the server, or root.
+        // A holder of the local key is the user who runs the server, or root.
         user: verdict.identities.is_empty().then(|| "local".to_owned()),
         identities: verdict.identities.into_iter().chain(address).collect(),
         operation: command,
@@ -361,7 +362,7 @@ async fn take_snapshot(shared: &Arc<Shared>, server: &Arc<Node>, query: &Query) 
     Outcome::Failed(StatusCode::INTERNAL_SERVER_ERROR, failure)
 }
 
-/// Sends a snapshot as it is read. The connection is kept for it.
+/// Streams a snapshot from its file. `transfer` protects the connection from eviction meanwhile.
 fn send(snapshot: Snapshot, transfer: Transfer) -> Response {
     let figures = (snapshot.last_zxid, snapshot.bytes);
     let chunks = stream::unfold(Some((snapshot.file, transfer)), |reading| async move {
@@ -374,7 +375,7 @@ fn send(snapshot: Snapshot, transfer: Transfer) -> Response {
         match read.await {
             Ok(Ok((chunk, _))) if chunk.is_empty() => None,
             Ok(Ok((chunk, file))) => Some((Ok(Bytes::from(chunk)), Some((file, transfer)))),
-            // The client notices that something is missing.
+            // The client detects the truncated body.
             Ok(Err(error)) | Err(error) => Some((Err(error), None)),
         }
     });
@@ -385,7 +386,7 @@ fn send(snapshot: Snapshot, transfer: Transfer) -> Response {
     with_figures(response, figures)
 }
 
-/// ZooKeeper's headers.
+/// Adds ZooKeeper's `last_zxid` and `snapshot_size` headers.
 fn with_figures(mut response: Response, (last_zxid, bytes): (Zxid, u64)) -> Response {
     let headers = response.headers_mut();
     if let Ok(zxid) = HeaderValue::try_from(format!("0x{:x}", last_zxid.0)) {
@@ -395,7 +396,8 @@ fn with_figures(mut response: Response, (last_zxid, bytes): (Zxid, u64)) -> Resp
     response
 }
 
-/// `to=3`, or whoever is fittest.
+/// Transfers leadership to the server named by a query such as `to=3`, or else to the best
+/// candidate.
 async fn move_leader(server: &Node, query: &Query) -> Outcome {
     let to = match query.value("to").map(str::parse::<u64>) {
         Some(Err(_)) => {
@@ -410,7 +412,7 @@ async fn move_leader(server: &Node, query: &Query) -> Outcome {
     }
 }
 
-/// `session=0x100000000001f`.
+/// Closes the session named by a query such as `session=0x100000000001f`.
 async fn end_session(server: &Node, query: &Query, administrator: String) -> Outcome {
     let Some(session) = query.value("session").and_then(sessions::parse) else {
         let text = "session= must be a session id, such as 0x100000000001f".to_owned();
@@ -429,8 +431,8 @@ async fn end_session(server: &Node, query: &Query, administrator: String) -> Out
     }
 }
 
-/// `wait=20`: seconds until the answer, should it take so long; the drain itself goes on. `force`: also if the
-/// ensemble would have no majority without this server.
+/// Drains this server. `wait=N` limits the wait for the response to N seconds; draining continues
+/// afterwards. `force` drains even if the ensemble has no quorum without this server.
 async fn drain(server: &Node, query: &Query) -> Outcome {
     let seconds = query.value("wait").and_then(|value| value.parse().ok());
     let patience = seconds.map_or(DRAIN_PATIENCE, Duration::from_secs);

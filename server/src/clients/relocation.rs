@@ -1,9 +1,9 @@
-//! The client port follows `/zookeeper/config`: a `reconfig` may give this server another one.
+//! Moves the client port when a `reconfig` changes this server's address in `/zookeeper/config`.
 //!
-//! As in ZooKeeper, what a `reconfig` said counts from then on, also at later starts, when the file may
-//! still name the old port. What the members were first told, nobody has to follow: a server may well be
-//! reached at another address than it listens on. The new port is open before the old one closes, and
-//! connections that were made there stay.
+//! As in ZooKeeper, the address from a `reconfig` also applies after restarts, even if the
+//! configuration file still names the old port. The ensemble's initial configuration does not move
+//! the port, because a server's advertised address may differ from its listen address. The new port
+//! opens before the old one closes, and existing connections stay open.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use super::socket::bind;
 use crate::config::{ClientAddress, Member};
 use crate::system::network::{Listener, Network};
 
-/// Watches what the configuration says of this server.
+/// Watches this server's client address in the replicated configuration.
 pub(super) struct Relocation {
     shared: Arc<Shared>,
     network: Arc<dyn Network>,
-    /// The configuration that was looked at last.
+    /// The version of the configuration that was last checked.
     version: Option<i64>,
-    /// What was last said of this server, by a `reconfig` or, before any, by its own file.
+    /// The client address from the last `reconfig` or, before any, from the configuration file.
     said: ClientAddress,
 }
 
@@ -42,14 +42,14 @@ impl Relocation {
         }
     }
 
-    /// Resolves to the listener at another address, once this server is to have one; and to itself, to
-    /// go on with.
+    /// Waits until the client address changes. Returns `self`, for the next call, and a listener on
+    /// the new address.
     pub(super) async fn next(mut self) -> (Self, Listener) {
         // A reconfig must not open a port that the operator has turned off.
         if !self.shared.server.config.zookeeper_port_enabled {
             return std::future::pending().await;
         }
-        // What is read from the log before may have been changed long ago.
+        // Log entries that are replayed before this point may hold long outdated addresses.
         self.shared.server.readiness.settled().await;
         loop {
             if let Some(address) = self.look()
@@ -61,7 +61,7 @@ impl Relocation {
         }
     }
 
-    /// What is new to say of this server.
+    /// Returns this server's client address if it has changed since the last call.
     fn look(&mut self) -> Option<ClientAddress> {
         let server = &self.shared.server;
         let version = server.replica.inspect(State::configuration_version);
@@ -71,7 +71,7 @@ impl Relocation {
         self.version = version;
         let text = server.replica.inspect(|state| {
             let (text, stat) = state.configuration()?;
-            // The configuration an ensemble begins with has no time.
+            // The initial configuration has an mtime of 0, and is ignored.
             (stat.mtime != 0).then(|| String::from_utf8_lossy(text).into_owned())
         })?;
         let address = address_of(server.config.server_id, &text)?;
@@ -81,11 +81,11 @@ impl Relocation {
         })
     }
 
-    /// Opens `wanted`, unless this server can be reached there already.
+    /// Binds `wanted`, unless the current listener already covers it.
     async fn open(&self, wanted: ClientAddress) -> Option<Listener> {
         let current = *self.shared.server.client_address.lock();
         let ips = match &wanted.host {
-            // A port alone: which of the machine's addresses it is for is left as it was.
+            // Only a port is given, so keep the current IP address.
             None => vec![current.ip()],
             Some(host) => self.resolve(host, wanted.port).await,
         };
@@ -128,7 +128,7 @@ impl Relocation {
     }
 }
 
-/// Where clients find `server`, by the text of `/zookeeper/config`.
+/// Extracts the client address of `server` from the text of `/zookeeper/config`.
 fn address_of(server: u8, text: &str) -> Option<ClientAddress> {
     let key = format!("server.{server}=");
     let line = text.lines().find_map(|line| line.strip_prefix(&key))?;
@@ -140,7 +140,7 @@ mod tests {
     use super::address_of;
 
     #[test]
-    fn the_configuration_says_where_clients_find_a_server_or_nothing() {
+    fn address_of_returns_the_client_address_if_configured() {
         let text = "server.1=a:2888:3888:participant;0.0.0.0:2181\n\
                     server.11=a:2888:3888:observer;b:2182\n\
                     server.3=a:2888:3888:participant\n\

@@ -14,15 +14,14 @@ use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::PlainClients;
 use crate::system::network::{Listener, Network, ReadHalf, Stream, WriteHalf, listen_at};
 
-/// Connections waiting to be accepted when the configuration does not say: ZooKeeper's 50 makes a
-/// reconnect storm of thousands of clients slow.
+/// The default listen backlog. ZooKeeper's 50 slows down a reconnect storm of thousands of clients.
 const BACKLOG_DEFAULT: u32 = 1024;
 
 /// How long accepting pauses when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long and for how much a closed connection is still read from: closing a socket with unread
-/// input sends a reset, which can destroy answers the client has not read yet.
+/// Time and byte limits for draining a connection that is being closed. Closing a socket with
+/// unread input sends a reset, which can discard responses that the client has not read yet.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 4 * 1024 * 1024;
 const LINGER_READ_BYTES: usize = 64 * 1024;
@@ -34,7 +33,7 @@ pub fn bind(network: &dyn Network, config: &Config, address: SocketAddr) -> io::
     listen_at(network, address, backlog)
 }
 
-/// The sockets that clients connect to: without TLS, with it, or both.
+/// The client listeners: plaintext, TLS, or both.
 #[derive(Debug)]
 pub(crate) struct ClientSockets {
     plain: Option<Listener>,
@@ -86,11 +85,11 @@ impl ClientSockets {
         }
     }
 
-    /// Where clients connect, with TLS if they cannot without.
+    /// Returns the address of the plaintext port, or of the TLS port if there is no plaintext port.
     ///
     /// # Errors
     ///
-    /// The operating system's.
+    /// Fails if no port is open, or if the operating system cannot report the address.
     pub(crate) fn address(&self) -> io::Result<SocketAddr> {
         match self.plain.as_ref().or(self.secure.as_ref()) {
             Some(listener) => listener.local_addr(),
@@ -98,12 +97,12 @@ impl ClientSockets {
         }
     }
 
-    /// Where clients connect that speak TLS, if they have a port of their own.
+    /// Returns the address of the dedicated TLS port, if there is one.
     pub(crate) fn secure_address(&self) -> Option<SocketAddr> {
         self.secure.as_ref()?.local_addr().ok()
     }
 
-    /// Has clients without TLS connect elsewhere.
+    /// Replaces the plaintext listener.
     pub(super) fn move_plain(&mut self, to: Listener) {
         self.plain = Some(to);
     }
@@ -153,7 +152,7 @@ async fn accept_on(listener: Option<&Listener>) -> io::Result<(Stream, SocketAdd
     }
 }
 
-/// An accepted connection, and what has come of its first words.
+/// An accepted connection, with the bytes read from it so far.
 pub(super) struct NewConnection {
     pub(super) reader: ReadHalf,
     pub(super) writer: WriteHalf,
@@ -176,7 +175,8 @@ impl NewConnection {
     }
 }
 
-/// Ends the sending side and reads on for a moment, so that the client gets what was sent.
+/// Shuts down the sending side and briefly drains input, so that the client receives everything
+/// that was sent.
 pub(super) async fn linger(reader: &mut ReadHalf, writer: &mut WriteHalf) {
     if writer.shutdown().await.is_err() {
         return;
@@ -192,6 +192,6 @@ pub(super) async fn linger(reader: &mut ReadHalf, writer: &mut WriteHalf) {
             }
         }
     };
-    // Either the client has closed its side as well, or it had its chance.
+    // Close the socket whether the client has closed its side or a limit was reached.
     let _ = tokio::time::timeout(LINGER, drain).await;
 }

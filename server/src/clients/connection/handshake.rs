@@ -1,4 +1,4 @@
-//! What becomes of a client's request for a session.
+//! Handles a client's request to open or resume a session.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -19,14 +19,16 @@ const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// How a client gets a session.
 pub(super) enum Opening {
-    /// Through the log, as all servers have to know it.
+    /// Through the Raft log, because all servers must know the session.
     Proposed(Action),
-    /// From this server alone, and only until a majority is heard again.
+    /// Locally on this server, and only until it has a quorum again.
     ReadOnly(OpenSession),
 }
 
-/// Opens or resumes the session that a client asks for, or turns it away. Waits a moment for a server that is
-/// behind what the client has seen. The server's own sessions are not throttled.
+/// Opens or resumes the requested session, or rejects the client.
+///
+/// Waits briefly if this server is behind the last zxid that the client has seen. The server's
+/// internal sessions are not throttled.
 pub(super) async fn open(
     shared: &Shared,
     connect: &ConnectRequest,
@@ -61,7 +63,7 @@ pub(super) async fn open(
     }
     let timeout_ms = shared.settings.grant_timeout(connect.timeout_ms);
     if !may_serve {
-        // Those of the ensemble are positive.
+        // A negative id cannot collide with replicated sessions, whose ids are positive.
         let id = i64::from_le_bytes(shared.random_bytes()) | i64::MIN;
         let id = SessionId::new(id).ok_or(Disconnect::SessionRefused)?;
         return Ok(Opening::ReadOnly(OpenSession { id, timeout_ms }));
@@ -104,8 +106,9 @@ async fn current_timeout_ms(
     Ok(server.replica.inspect(timeout_of))
 }
 
-/// Whether a client may look at what this server has, though it hears no majority. A session of
-/// the ensemble cannot be resumed here: nobody could tell whether it still lives.
+/// Returns true if the client accepts a read-only session from a server without a quorum. A
+/// replicated session cannot be resumed there, because the server cannot tell whether it has
+/// expired.
 fn accepts_read_only(connect: &ConnectRequest) -> bool {
     connect.read_only == Some(true) && connect.session_id.is_none()
 }

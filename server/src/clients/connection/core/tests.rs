@@ -1,4 +1,4 @@
-//! What a connection makes of the bytes that a client sends.
+//! Tests of how a connection handles the bytes that a client sends.
 
 use std::time::Duration;
 
@@ -35,12 +35,12 @@ fn settings() -> ConnectionSettings {
     }
 }
 
-/// As it begins.
+/// Returns a connection before its handshake.
 fn new(settings: ConnectionSettings) -> Core {
     Core::new(Arc::new(settings), Arc::new([]))
 }
 
-/// With an open session.
+/// Returns a connection with an open session.
 fn open(settings: ConnectionSettings) -> Core {
     let mut core = new(settings);
     core.on_open(session());
@@ -55,7 +55,7 @@ fn room() -> Room {
     }
 }
 
-/// The requests as they are sent, numbered from 1.
+/// Encodes the requests as frames, with xids from 1.
 fn bytes(requests: &[Request]) -> BytesMut {
     let mut bytes = BytesMut::new();
     for (xid, request) in (1..).zip(requests) {
@@ -104,13 +104,13 @@ fn digest(user: &str) -> Request {
     })
 }
 
-/// The numbers of the requests that are to be answered here.
+/// Returns the xids of the requests that are queued for a local reply.
 fn answered(core: &Core) -> Vec<i32> {
     core.replies.iter().map(|reply| reply.xid.0).collect()
 }
 
 #[test]
-fn a_session_is_asked_for_however_its_first_frame_is_split() {
+fn connect_request_is_parsed_wherever_its_frame_is_split() {
     let connect = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: Zxid(5),
@@ -133,7 +133,7 @@ fn a_session_is_asked_for_however_its_first_frame_is_split() {
 }
 
 #[test]
-fn what_follows_a_connect_request_waits_until_the_session_is_open() {
+fn requests_after_connect_wait_until_the_session_is_open() {
     let mut core = new(settings());
     core.on_opening();
     let mut input = bytes(&[get_data("/a")]);
@@ -145,7 +145,7 @@ fn what_follows_a_connect_request_waits_until_the_session_is_open() {
 }
 
 #[test]
-fn reads_are_gathered_up_to_a_request_that_needs_the_log_or_a_majority() {
+fn reads_are_batched_until_a_request_needs_the_log_or_a_quorum() {
     let mut core = open(settings());
     let mut input = bytes(&[
         get_data("/a"),
@@ -182,7 +182,7 @@ fn a_ping_waits_for_a_majority_but_not_for_the_state() {
 }
 
 #[test]
-fn reads_wait_for_a_majority_where_they_must_be_linearizable() {
+fn linearizable_reads_wait_for_a_quorum() {
     let mut core = open(ConnectionSettings {
         linearizable_reads: true,
         ..settings()
@@ -199,7 +199,7 @@ fn reads_wait_for_a_majority_where_they_must_be_linearizable() {
 }
 
 #[test]
-fn no_more_is_read_than_there_is_room_for() {
+fn parsing_stops_at_the_request_and_byte_limits() {
     let mut core = open(settings());
     let mut input = bytes(&[get_data("/a"), get_data("/b"), get_data("/c")]);
     let mut two = Room {
@@ -216,7 +216,7 @@ fn no_more_is_read_than_there_is_room_for() {
 }
 
 #[test]
-fn nothing_is_read_behind_the_end_of_a_session() {
+fn requests_after_close_session_are_discarded() {
     let mut core = open(settings());
     let mut input = bytes(&[Request::CloseSession, get_data("/a")]);
     let step = next(&mut core, &mut input);
@@ -232,7 +232,7 @@ fn nothing_is_read_behind_the_end_of_a_session() {
 }
 
 #[test]
-fn a_session_for_reading_alone_is_refused_what_needs_a_majority() {
+fn read_only_session_rejects_requests_that_need_a_quorum() {
     let mut core = new(settings());
     core.on_open_read_only(session());
     let mut input = bytes(&[get_data("/a"), delete(), sync(), Request::Ping]);
@@ -250,7 +250,7 @@ fn a_session_for_reading_alone_is_refused_what_needs_a_majority() {
 }
 
 #[test]
-fn what_a_client_proves_counts_for_its_later_requests() {
+fn authenticated_identity_applies_only_to_later_requests() {
     let mut core = open(settings());
     let mut input = bytes(&[get_data("/a"), digest("ann"), get_data("/a")]);
     assert!(matches!(
@@ -271,7 +271,7 @@ fn what_a_client_proves_counts_for_its_later_requests() {
 }
 
 #[test]
-fn a_client_that_proves_too_much_or_by_an_unknown_scheme_loses_its_connection() {
+fn too_many_identities_or_an_unknown_scheme_close_the_connection() {
     let many: Vec<Request> = (0..=IDENTITIES_MAX)
         .map(|number| digest(&number.to_string()))
         .collect();
@@ -301,7 +301,7 @@ fn a_client_that_proves_too_much_or_by_an_unknown_scheme_loses_its_connection() 
                 ..
             }))
         ));
-        // What comes behind it is not looked at.
+        // Later requests are ignored.
         assert!(next(&mut core, &mut input).is_none());
         assert_eq!(core.identities().len(), proved);
         let last = core.replies.last().map(|reply| &reply.request);
@@ -332,7 +332,7 @@ fn rules(lines: &str) -> ConnectionSettings {
 }
 
 #[test]
-fn who_has_to_log_in_is_refused_everything_else_before_and_nothing_after() {
+fn required_authentication_rejects_requests_until_the_client_logs_in() {
     let mut core = open(rules("sessionRequireClientSASLAuth=true\n"));
     let mut input = bytes(&[digest("bob"), Request::Ping, delete()]);
     assert!(matches!(next(&mut core, &mut input), Some(Step::Judged(_))));
@@ -366,7 +366,7 @@ fn log_in(core: &mut Core, token: &'static [u8]) -> Option<Attempt> {
     }
 }
 
-/// Logs in with SCRAM's first token and a last one that proves nothing.
+/// Attempts a SCRAM login with a valid first message and an invalid proof.
 fn fail_to_log_in(core: &mut Core) -> Attempt {
     assert!(
         log_in(core, b"n,,n=bob,r=abc").is_none(),
@@ -376,7 +376,7 @@ fn fail_to_log_in(core: &mut Core) -> Attempt {
 }
 
 #[test]
-fn who_fails_to_log_in_is_sent_away_unless_the_configuration_is_patient() {
+fn failed_sasl_login_closes_the_connection_unless_configured_otherwise() {
     for (lines, error) in [
         ("", Some(ErrorCode::AuthFailed)),
         ("allowSaslFailedClients=true\n", None),
@@ -398,7 +398,7 @@ fn who_fails_to_log_in_is_sent_away_unless_the_configuration_is_patient() {
     }
 }
 
-/// What the last answer is: the code of a final refusal, or 0 for an empty token.
+/// Returns the last reply's error code if it is a final rejection, or 0 for an empty token.
 fn last_answer(core: &Core) -> i32 {
     match core.replies.last().map(|reply| &reply.request) {
         Some(LocalRequest::RefusedFinally(error, _)) => error.code(),
@@ -408,7 +408,7 @@ fn last_answer(core: &Core) -> i32 {
 }
 
 #[test]
-fn who_stays_as_nobody_after_a_login_that_failed_gets_no_second_one() {
+fn second_sasl_attempt_after_a_tolerated_failure_closes_the_connection() {
     for (settings, first) in [
         (settings(), "without users"),
         (rules("allowSaslFailedClients=true\n"), "a wrong password"),
@@ -420,11 +420,11 @@ fn who_stays_as_nobody_after_a_login_that_failed_gets_no_second_one() {
         };
         assert!(attempt.has_failed && attempt.was_guess, "{first}");
         assert_eq!(last_answer(&core), 0, "{first}");
-        // Whoever does not insist goes on.
+        // A client that does not retry continues unauthenticated.
         assert!(next(&mut core, &mut bytes(&[get_data("/a")])).is_none());
         let last = core.replies.last().map(|reply| &reply.request);
         assert!(matches!(last, Some(LocalRequest::Read { .. })), "{first}");
-        // Kazoo insists.
+        // Kazoo retries.
         let attempt = log_in(&mut core, b"").expect("it is over");
         assert!(attempt.has_failed && attempt.was_guess, "{first}");
         assert_eq!(last_answer(&core), ErrorCode::AuthFailed.code(), "{first}");
@@ -432,9 +432,10 @@ fn who_stays_as_nobody_after_a_login_that_failed_gets_no_second_one() {
     }
 }
 
-/// Whatever a client asks for, at whatever point: silence would keep it waiting for as long as its session lives.
+/// Covers every opcode in each connection state. An unanswered request would block its client for
+/// the rest of the session.
 #[test]
-fn every_request_is_answered_or_leads_to_an_answer_or_ends_the_connection() {
+fn every_request_gets_one_reply_or_closes_the_connection() {
     let plain = Arc::new(settings());
     let with_users = Arc::new(rules(""));
     let required = Arc::new(rules("sessionRequireClientSASLAuth=true\n"));
@@ -484,14 +485,14 @@ fn every_request_is_answered_or_leads_to_an_answer_or_ends_the_connection() {
             })
             .expect("it is short");
             let answers = match core.next(&mut input, &mut room(), 0) {
-                // Of those alone whose proof of who they are makes no sense.
+                // Only a malformed auth or SASL request may close the connection without a reply.
                 Err(Disconnect::Malformed) if [100, 102].contains(&op) => 1,
                 Ok(Some(Step::Sasl { received, token })) => {
                     core.log_in(received, &token, &[0; 24], 0);
                     core.replies.len()
                 }
                 Ok(Some(Step::Judged(_)) | None) => core.replies.len(),
-                // These take the answer along.
+                // These steps produce their reply later.
                 Ok(Some(Step::Propose { .. } | Step::Confirm { .. } | Step::Reconfig { .. })) => {
                     core.replies.len() + 1
                 }
@@ -503,7 +504,7 @@ fn every_request_is_answered_or_leads_to_an_answer_or_ends_the_connection() {
 }
 
 #[test]
-fn acls_name_no_users_of_a_scheme_that_is_turned_off() {
+fn acl_with_a_disabled_scheme_is_rejected() {
     let create = |scheme: &str| {
         Request::Create(request::Create {
             path: "/a".to_owned(),
@@ -549,7 +550,7 @@ fn a_reconfig_goes_to_the_leader_only_where_it_is_enabled() {
 }
 
 #[test]
-fn an_unknown_operation_is_refused_in_its_turn_and_half_a_header_ends_the_connection() {
+fn unknown_opcode_is_rejected_in_order_and_truncated_header_disconnects() {
     let mut core = open(settings());
     let mut input = bytes(&[get_data("/a")]);
     input.extend_from_slice(&[0, 0, 0, 8, 0, 0, 0, 2, 0, 0, 3, 0xe7]);
@@ -566,7 +567,7 @@ fn an_unknown_operation_is_refused_in_its_turn_and_half_a_header_ends_the_connec
 }
 
 #[test]
-fn a_long_request_is_known_by_its_first_bytes() {
+fn long_request_is_detected_from_its_length_prefix() {
     let core = open(settings());
     let length = i32::try_from(LONG_REQUEST_BYTES).expect("it fits");
     assert_eq!(core.long_request(&length.to_be_bytes()), None);
@@ -582,7 +583,7 @@ fn a_long_request_is_known_by_its_first_bytes() {
 }
 
 #[test]
-fn a_long_list_of_watches_is_cut_into_turns_and_nothing_is_lost() {
+fn long_watch_list_is_split_into_batches_without_loss() {
     let names = |count: usize| -> Vec<String> { (0..count).map(|n| n.to_string()).collect() };
     let whole = SetWatches2 {
         relative_zxid: Zxid(7),
