@@ -1,5 +1,5 @@
-//! `quorate-sim operators`: lives of ensembles with operators among the faults, many in a row, or one to
-//! read.
+//! `quorate-sim operators`: simulates ensemble lifetimes in which operators act during faults. Runs
+//! a sweep of many seeds, or replays one seed in detail.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use quorate_sim::operators::{self, Act, Beginning, Kin, Met, Moment, Plan, Seen}
 use quorate_sim::sweep::{Sweep, exit_code};
 use quorate_sim::verdict::Verdict;
 
-/// Lives from which on every kind of act has to have come up.
+/// A sweep of at least this many seeds must cover every kind of act.
 const SEEDS_FOR_ALL: u64 = 500;
 
 /// Which lives. `RUST_LOG=quorate_server=info` shows what the servers say.
@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
     founding: bool,
 }
 
-/// One of these, by its name.
+/// Returns the element of `all` whose `Debug` name is `text`.
 fn parse<T: Copy + std::fmt::Debug>(text: &str, all: &[T]) -> Result<T, String> {
     let found = all.iter().find(|it| format!("{it:?}") == text);
     found.copied().ok_or_else(|| format!("there are {all:?}"))
@@ -57,7 +57,7 @@ impl Arguments {
     }
 }
 
-/// The sum of all lives.
+/// Totals over all runs of a sweep.
 #[derive(Default)]
 struct Sum {
     beginnings: BTreeMap<Beginning, u64>,
@@ -139,7 +139,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     sweep.finish(&swept, "operators", &figures, is_enough)
 }
 
-/// One life, act by act.
+/// Prints one run, act by act.
 #[expect(clippy::print_stdout, reason = "what was asked for")]
 fn tell(verdict: &Verdict<Seen>) -> ExitCode {
     for line in &verdict.seen.story {

@@ -1,8 +1,8 @@
-//! Makes faults, and undoes them.
+//! Injects and heals faults.
 //!
-//! It may do anything that must be survived, and nothing that cannot be: data is destroyed on so few
-//! servers at a time that a majority of the others has it all. Every fault that really happened is
-//! counted: a run in which none did proves nothing.
+//! The nemesis may inject any fault that the ensemble must survive, and none that it cannot: data
+//! is destroyed on few enough servers at a time that a majority of the remaining ones holds all of
+//! it. Every fault that actually occurs is counted, because a run without faults proves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,11 +19,11 @@ use crate::network::{FIRST_CLIENT, Node, Way, ways_between};
 use crate::plan::{FaultClass, Plan};
 use crate::trace::Trace;
 
-/// How often the nemesis looks at what has to be done.
+/// How often the nemesis polls for work that is due.
 const LOOK: Duration = Duration::from_millis(50);
-/// How long an operator takes to see that a server refuses its disk, and to give it a new one.
+/// How long an operator takes to notice that a server rejects its disk, and to replace the disk.
 const OPERATOR: Duration = Duration::from_secs(3);
-/// How long a supervisor waits before it starts again a server that has ended by itself.
+/// How long a supervisor waits before restarting a server that has exited.
 const SUPERVISOR: Duration = Duration::from_millis(500);
 
 pub struct Nemesis {
@@ -34,32 +34,32 @@ pub struct Nemesis {
     next: BTreeMap<FaultClass, Instant>,
     cures: Vec<Cure>,
     faults: Vec<Fault>,
-    /// Servers whose data was destroyed, and that have not caught up since; with the zxid they have to
-    /// reach, once they are on their way.
+    /// Servers whose data was destroyed and that have not caught up yet. The value is the zxid to
+    /// pass, known once the disk has been replaced.
     damaged: BTreeMap<u64, Option<i64>>,
-    /// Servers that may refuse to start, as their disks were tampered with.
+    /// Servers that may refuse to start because their disks were corrupted.
     flipped: BTreeSet<u64>,
-    /// Faults that are over when their server has been started again.
+    /// Faults that end when their server restarts, as the server ID and an index into `faults`.
     until_restart: Vec<(u64, usize)>,
 }
 
 type Remedy = Box<dyn FnOnce(&mut Nemesis, &mut Ensemble)>;
 
-/// What is done later, to make something well.
+/// A scheduled repair.
 struct Cure {
     at: Instant,
     what: Ill,
     act: Remedy,
-    /// Faults that are over then.
+    /// Indexes of the faults that this repair ends.
     faults: Vec<usize>,
 }
 
-/// What is not well.
+/// The component that a repair applies to.
 enum Ill {
     Server(u64),
-    /// Some ways are blocked.
+    /// Some network links are blocked.
     Ways,
-    /// The network is slow, or loses something.
+    /// The network is slow or lossy.
     Network,
 }
 
@@ -83,7 +83,7 @@ impl Nemesis {
         }
     }
 
-    /// Makes and undoes faults for so long.
+    /// Injects and heals faults for `span`.
     pub async fn torment(&mut self, ensemble: &mut Ensemble, span: Duration) {
         let end = Instant::now() + span;
         while Instant::now() < end {
@@ -100,7 +100,8 @@ impl Nemesis {
         }
     }
 
-    /// Looks after the servers while no faults are made, for so long or until `done`.
+    /// Supervises the servers without injecting faults, until all repairs are complete and `done`
+    /// holds, or `span` has elapsed. Returns the final value of `done`.
     pub async fn tend(
         &mut self,
         ensemble: &mut Ensemble,
@@ -120,7 +121,8 @@ impl Nemesis {
         }
     }
 
-    /// Makes a random majority well, and leaves the others as they are. Returns who was healed.
+    /// Heals a random majority and leaves the other servers as they are. Returns the healed
+    /// servers.
     pub fn heal_majority(&mut self, ensemble: &mut Ensemble) -> Vec<u64> {
         let mut core = ensemble.ids();
         core.retain(|id| !self.damaged.contains_key(id) && !self.flipped.contains(id));
@@ -139,7 +141,7 @@ impl Nemesis {
             Ill::Ways => false,
             Ill::Network => true,
         });
-        // What is broken stays so.
+        // Postpone all remaining repairs indefinitely.
         let far = Instant::now() + Duration::from_secs(1_000_000);
         self.cures.iter_mut().for_each(|cure| cure.at = far);
         for id in &core {
@@ -148,7 +150,7 @@ impl Nemesis {
         core
     }
 
-    /// Makes everything well.
+    /// Heals all faults.
     pub fn heal(&mut self, ensemble: &mut Ensemble) {
         self.trace.note("heal all");
         self.next.clear();
@@ -160,7 +162,7 @@ impl Nemesis {
         }
     }
 
-    /// All that was done, with the moments it began and ended.
+    /// Returns all injected faults, with their start and end times.
     pub fn faults(&self) -> &[Fault] {
         &self.faults
     }
@@ -169,7 +171,7 @@ impl Nemesis {
         FIRST_CLIENT..FIRST_CLIENT + self.clients
     }
 
-    /// Makes well what is to be.
+    /// Runs the repairs that `is_due` selects.
     fn cure(&mut self, ensemble: &mut Ensemble, is_due: impl Fn(&Cure) -> bool) {
         let due: Vec<Cure> = self.cures.extract_if(.., |cure| is_due(cure)).collect();
         for cure in due {
@@ -180,7 +182,7 @@ impl Nemesis {
         }
     }
 
-    /// Has the last fault end at that moment, by `act`.
+    /// Schedules `act` to end the most recent fault at time `at`.
     fn until(
         &mut self,
         at: Instant,
@@ -195,15 +197,15 @@ impl Nemesis {
         });
     }
 
-    /// Ends faults that are due, and does the work of supervisors and operators: servers that have ended are
-    /// started again, broken disks are replaced.
+    /// Ends faults that are due and acts as supervisor and operator: restarts servers that have
+    /// exited and replaces corrupt disks.
     fn look_after(&mut self, ensemble: &mut Ensemble) {
         let now = Instant::now();
         self.cure(ensemble, |cure| cure.at <= now);
         for (id, exit) in ensemble.bury() {
             let refusal = exit.err().filter(|why| is_refusal(why));
             if refusal.is_some() && self.flipped.contains(&id) {
-                // Found out: the operator takes it from here.
+                // The server detected the corruption, so the operator replaces its disk.
                 self.begin(FaultClass::DiskLost, vec![id]);
                 self.damaged.entry(id).or_insert(None);
                 self.until(now + OPERATOR, Ill::Server(id), replace_disk(id));
@@ -239,13 +241,13 @@ impl Nemesis {
         });
     }
 
-    /// When a fault that begins now is over.
+    /// Draws the end time of a fault that starts now.
     fn later(&mut self) -> Instant {
         let ms = self.random.random_range(100..=self.plan.fault_ms_max);
         Instant::now() + Duration::from_millis(ms)
     }
 
-    /// A server that runs: often the leader.
+    /// Picks a running server, with a bias towards the leader.
     fn victim(&mut self, ensemble: &Ensemble) -> Option<u64> {
         let leaders = ensemble.leaders();
         let choice = match !leaders.is_empty() && self.random.random_bool(0.4) {
@@ -259,7 +261,8 @@ impl Nemesis {
         let Some(victim) = self.victim(ensemble) else {
             return;
         };
-        // No other has lost its data: whatever a majority had, one of the others has.
+        // Destroy data only if no other server has lost any, so that everything a majority stored
+        // survives on at least one server.
         let may_destroy = self.damaged.is_empty() && self.flipped.is_empty();
         let until = self.later();
         let ill = Ill::Server(victim);
@@ -288,7 +291,7 @@ impl Nemesis {
                 }
             }
             FaultClass::Restart => {
-                // Found ended, and started again, by those who look after it.
+                // `look_after` notices the exit and restarts the server.
                 self.begin_until_restart(class, victim);
                 ensemble.stop(victim);
             }
@@ -306,7 +309,7 @@ impl Nemesis {
             FaultClass::Slow => {
                 let by = Duration::from_millis(self.random.random_range(20..800));
                 let ways = ways_of(ensemble, victim);
-                // A leader that is slow is so for all.
+                // The fault names no server, because a slow leader affects all of them.
                 self.begin(class, Vec::new());
                 ensemble.network.slow_down(&ways, Some(by));
                 self.until(until, Ill::Network, move |_, ensemble| {
@@ -388,7 +391,7 @@ impl Nemesis {
         self.begin(class, vec![victim]);
     }
 
-    /// Several servers of those that run, or all.
+    /// Picks some or all of the running servers.
     fn several(&mut self, ensemble: &Ensemble) -> Vec<u64> {
         let mut running = ensemble.running();
         running.shuffle(&mut self.random);
@@ -405,13 +408,13 @@ impl Nemesis {
         let here = node(victim);
         let mut ways = ways_of(ensemble, victim);
         match self.random.random_range(0..7) {
-            // One alone, often the leader.
+            // Isolate the victim, which is often the leader.
             0 | 1 => {}
-            // It hears nobody.
+            // The victim cannot receive.
             2 => ways.retain(|(_, to)| *to == here),
-            // Nobody hears it.
+            // The victim cannot send.
             3 => ways.retain(|(from, _)| *from == here),
-            // Two groups, and perhaps one who reaches both.
+            // Two groups, optionally with the victim as a bridge between them.
             shape @ (4 | 5) => {
                 order.retain(|id| shape == 4 || *id != here);
                 let (one, other) = order.split_at(order.len() / 2);
@@ -421,7 +424,7 @@ impl Nemesis {
                     .flat_map(|one| ways_between(*one, other()))
                     .collect();
             }
-            // A chain, or with one way only.
+            // A chain, sometimes with only a random subset of the one-way links blocked.
             _ => {
                 let far = |at: usize| order.iter().skip(at + 2).copied();
                 let all = order.iter().enumerate();
@@ -475,7 +478,7 @@ impl Nemesis {
     }
 }
 
-/// Gives a server an empty disk, and has it catch up.
+/// Returns a repair that restarts a server with an empty disk, so that it has to catch up.
 fn replace_disk(id: u64) -> impl FnOnce(&mut Nemesis, &mut Ensemble) {
     move |nemesis, ensemble| {
         ensemble.kill(id);
@@ -487,12 +490,13 @@ fn replace_disk(id: u64) -> impl FnOnce(&mut Nemesis, &mut Ensemble) {
     }
 }
 
-/// All ways from and to a server, of those to other servers.
+/// Returns the links between a server and its peers, in both directions.
 fn ways_of(ensemble: &Ensemble, id: u64) -> Vec<Way> {
     ways_between(node(id), ensemble.ids().into_iter().map(node))
 }
 
-/// Whether a server ended because it does not trust its disk, rather than because a disk failed.
+/// Returns true if a server exited because it rejected its disk's contents, not because of an I/O
+/// failure.
 fn is_refusal(why: &str) -> bool {
     let a_disk_failed = [
         "injected",
@@ -503,7 +507,7 @@ fn is_refusal(why: &str) -> bool {
     !a_disk_failed.iter().any(|text| why.contains(text))
 }
 
-/// Time between two faults.
+/// Draws the time between two faults.
 fn pause(random: &mut SmallRng, mean_ms: u64) -> Duration {
     let share: f64 = random.random_range(0.05..1.0);
     #[expect(clippy::cast_precision_loss, reason = "it is a random span")]

@@ -1,8 +1,8 @@
-//! One run: from a seed to a verdict, on this thread, in virtual time.
+//! Runs one seed to a verdict, on the current thread and in virtual time.
 //!
-//! Two phases. In the first everything may break, and nothing that was promised may be broken. In the
-//! second a random majority is healed, and nothing else: there has to be progress. Then all is healed,
-//! and all have to agree.
+//! In the safety phase any fault may occur and every guarantee must hold. In the liveness phase
+//! only a random majority is healed, and it must make progress. Finally all faults are healed and
+//! all servers must converge.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,32 +22,33 @@ use crate::recipes::Recipes;
 use crate::trace::Trace;
 use crate::verdict::{Verdict, play};
 
-/// How many hosts there are for clients, at most.
+/// Maximum number of client hosts.
 const CLIENTS: u32 = 140;
-/// Where the services are, and who judges them.
+/// The first node of the recipe services and their checking client.
 const FIRST_SERVICE: u32 = FIRST_CLIENT + CLIENTS;
-/// The client that asks for progress.
+/// The client that probes for progress.
 const PROBE: u32 = CLIENTS - 1;
-/// How long an ensemble may take to have a leader, from nothing, on a slow network.
+/// Time limit for the first election after bootstrap, on a slow network.
 const START: Duration = Duration::from_secs(60);
-/// How long a healed majority may take to do a write for somebody who knows nobody: several elections,
-/// and connections that have to find out that the other side is gone.
+/// Time limit for a healed majority to complete a write for a new client. Allows for several
+/// elections, and for connections to detect dead peers.
 const PROGRESS: Duration = Duration::from_secs(30);
-/// How long all may take to be well again once all is healed, lost disks included.
+/// Time limit for full recovery after all faults are healed, including servers that lost their
+/// disks.
 const CONVERGENCE: Duration = Duration::from_secs(180);
 /// The longest an ensemble may be without a leader after the last fault ended.
 const ELECTION: Duration = Duration::from_secs(5);
 
-/// What was seen in a run.
+/// The observations of a run.
 #[derive(Debug)]
 pub struct Seen {
     /// Virtual time under faults.
     pub faulty: Duration,
-    /// Comparisons of replicas, entry by entry.
+    /// Number of state digests compared between replicas.
     pub digests: u64,
     pub etcd: etcd::Counts,
     pub report: Report,
-    /// Kept if somebody asks for it.
+    /// Kept for callers that want to inspect it.
     pub history: History,
 }
 
@@ -56,7 +57,7 @@ pub fn run(seed: u64, prints: bool) -> Verdict<Seen> {
     run_plan(Plan::draw(seed), prints)
 }
 
-/// Runs a plan that may differ from the one its seed stands for.
+/// Runs a plan, which may differ from the one that its seed generates.
 pub fn run_plan(plan: Plan, prints: bool) -> Verdict<Seen> {
     play(plan.seed, prints, async move |trace| {
         live(plan, trace).await
@@ -96,7 +97,7 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
         broken("no leader at the beginning");
     }
     let faulty = Duration::from_millis(plan.faulty_ms);
-    // There is something to do for as long as there are faults.
+    // The workload lasts as long as the faults.
     let mut workload = Workload::draw(plan.seed, &servers).lasting(faulty);
     workload.extensions = if plan.seed % 4 == 2 { 400 } else { 0 };
     let mut running = workload.start(of_client, &recorder);
@@ -139,7 +140,7 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
     }
     tokio::select! {
         biased;
-        // The recorder has what did not get done.
+        // The recorder reports any unfinished work.
         _ = running.settle(CONVERGENCE) => {}
         _ = nemesis.tend(&mut ensemble, CONVERGENCE * 4, |_| false) => {
             broken("the clients did not settle");
@@ -192,9 +193,9 @@ async fn live(plan: Plan, trace: Trace) -> Seen {
     }
 }
 
-/// Gets a write done at one of these servers, however long it takes.
+/// Retries until a write succeeds on one of `servers`, with no time limit.
 async fn make_progress(network: Arc<dyn Network>, servers: Servers) {
-    // What it sees is not judged.
+    // This client has its own recorder, so its operations are not checked.
     let mut raw = Raw::new(PROBE, network, servers, Recorder::new(), Manners::default());
     let (mut dice, kind) = (Dice::new(0), CreateKind::PersistentSequential);
     loop {

@@ -1,4 +1,4 @@
-//! Many seeds on several threads, and where their figures go.
+//! Runs many seeds on several threads and records the resulting figures.
 
 use std::fs::OpenOptions;
 use std::hash::{BuildHasher as _, RandomState};
@@ -15,7 +15,7 @@ use quorate_checker::Figure;
 
 use crate::verdict::{Grade, Verdict};
 
-/// Of what was broken in one run, so many lines of that length are shown.
+/// Limits on the violations printed per run: their number, and the length of each.
 const SHOWN: usize = 8;
 const SHOWN_CHARS: usize = 600;
 
@@ -67,14 +67,14 @@ fn parse_range(text: &str) -> Result<(u64, u64), String> {
     }
 }
 
-/// All runs together.
+/// Totals over all runs of a sweep.
 #[derive(Default)]
 pub struct Swept<S> {
     pub sum: S,
     pub seeds: u64,
     pub twice: u64,
     pub simulated: Duration,
-    /// Seeds that broke something.
+    /// Number of seeds with a blocking failure.
     pub failed: u64,
     pub violations: u64,
     /// Seeds that only missed time bounds. They count neither as failed nor as violations.
@@ -86,7 +86,8 @@ pub struct Swept<S> {
 }
 
 impl Sweep {
-    /// Plays each seed once, in order, some of them twice, and adds them up.
+    /// Runs the seeds in order, repeating some to check determinism, and sums the results with
+    /// `add`.
     pub fn sweep<T, S: Default + Send>(
         &self,
         command: &str,
@@ -159,7 +160,8 @@ impl Sweep {
         swept
     }
 
-    /// Plays a seed. If that does not end, lists the seed and exits the process, because a thread cannot be stopped.
+    /// Runs a seed. If it hangs, lists the seed and exits the process, because a thread cannot be
+    /// stopped.
     fn watched<T>(&self, command: &str, seed: u64, play: impl Fn(u64) -> T) -> T {
         std::thread::scope(|scope| {
             let (_running, done) = sync_channel::<()>(0);
@@ -196,8 +198,8 @@ impl Sweep {
         }
     }
 
-    /// Records figures: what was counted, how much of it there was, and in which unit. The exit code says
-    /// whether all went well and proves something.
+    /// Records `figures`, each a name, a count and a unit. The returned exit code indicates whether
+    /// the sweep passed and had enough coverage.
     pub fn finish<S>(
         &self,
         swept: &Swept<S>,
@@ -231,7 +233,7 @@ pub fn exit_code(is_well: bool) -> ExitCode {
     }
 }
 
-/// Appends figures to a file, if there is to be one. Says so and returns `false` if that fails.
+/// Appends figures to `file`, if given. Prints an error and returns `false` on failure.
 pub fn record(figures: impl IntoIterator<Item = Figure>, file: Option<&Path>) -> bool {
     let Some(path) = file else {
         return true;

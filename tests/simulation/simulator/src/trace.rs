@@ -1,4 +1,4 @@
-//! All events of a run as one number: two runs of a seed are the same if theirs are.
+//! Hashes all events of a run. Two runs of a seed are identical if their hashes match.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use quorate_workload::Recorder;
 use tokio::time::Instant;
 
-/// A running hash of all events. Clones are the same trace.
+/// A running hash of all events. Clones share the trace.
 #[derive(Clone)]
 pub struct Trace {
     inner: Arc<Mutex<Inner>>,
@@ -16,7 +16,7 @@ pub struct Trace {
 struct Inner {
     hash: u64,
     events: u64,
-    /// Whether each event is printed, to find where two runs part.
+    /// Whether to print each event, to find where two runs diverge.
     prints: bool,
     hashes_payloads: bool,
     violations: Vec<String>,
@@ -24,11 +24,11 @@ struct Inner {
     missed_bounds: Vec<String>,
 }
 
-/// More violations than these of one run are not worth printing.
+/// Maximum number of violations kept per run.
 const VIOLATIONS_MAX: usize = 50;
 
 impl Trace {
-    /// Begins now, by the virtual clock.
+    /// Starts a trace at the current virtual time.
     pub fn new(prints: bool) -> Self {
         Self {
             inner: Arc::new(Mutex::new(Inner {
@@ -48,7 +48,7 @@ impl Trace {
         self.inner.lock().hashes_payloads = false;
     }
 
-    /// Notes that bytes have arrived.
+    /// Records a network delivery.
     pub fn note_delivery(&self, from: u32, to: u32, bytes: &[u8]) {
         let at = self.now_us();
         let mut inner = self.inner.lock();
@@ -65,7 +65,7 @@ impl Trace {
         }
     }
 
-    /// Notes anything else.
+    /// Records an event other than a delivery.
     pub fn note(&self, what: &str) {
         let at = self.now_us();
         let mut inner = self.inner.lock();
@@ -76,7 +76,7 @@ impl Trace {
         tracing::info!(target: "nemesis", at_ms = at / 1000, "{what}");
     }
 
-    /// Notes that a promise was broken.
+    /// Records the violation of a guarantee.
     pub fn violation(&self, what: String) {
         self.note(&what);
         let violations = &mut self.inner.lock().violations;
@@ -99,18 +99,18 @@ impl Trace {
         self.inner.lock().missed_bounds.clone()
     }
 
-    /// What was broken so far.
+    /// Returns the violations so far.
     pub fn violations(&self) -> Vec<String> {
         self.inner.lock().violations.clone()
     }
 
-    /// A recorder for clients, with this clock.
+    /// Returns a recorder for clients that uses this trace's clock.
     pub fn recorder(&self) -> Recorder {
         let clock = self.clone();
         Recorder::with_clock(move || clock.now_ns())
     }
 
-    /// The hash of all so far, and how many events there were.
+    /// Returns the current hash and the number of events.
     pub fn hash(&self) -> (u64, u64) {
         let inner = self.inner.lock();
         (inner.hash, inner.events)
@@ -128,7 +128,7 @@ impl Trace {
 }
 
 impl Inner {
-    /// A multiplication and a fold: fast, and every bit counts.
+    /// Mixes in a word by multiplying and folding, which is fast and sensitive to every bit.
     fn mix(&mut self, word: u64) {
         let product = u128::from(self.hash ^ word) * 0x9e37_79b9_7f4a_7c15;
         #[expect(clippy::cast_possible_truncation, reason = "both halves are folded in")]

@@ -1,7 +1,7 @@
-//! Compares the replicas entry by entry, as they apply: what is committed never changes, no server
-//! skips an entry, and all have the same state after the same one, through restarts and snapshots.
+//! Compares the replicas as they apply entries. Committed entries never change, no server skips an
+//! entry, and all servers have the same state after the same entry, across restarts and snapshots.
 //!
-//! The entries are also the oracle for the checks of the clients' history.
+//! The entries also serve as the oracle for checking the client history.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,18 +28,18 @@ pub struct Witnesses {
 struct Seen {
     entries: BTreeMap<i64, Seal>,
     log: BTreeMap<i64, LogEntry>,
-    /// The last entry that each server's running program has applied.
+    /// The last entry applied by each server's current process.
     applied: BTreeMap<u64, Zxid>,
     comparisons: Comparisons,
 }
 
-/// An entry, as the first server to apply it had it.
+/// A summary of an entry, from the first server that applied it.
 #[derive(Clone, Copy)]
 struct Seal {
     term: u64,
-    /// Of the command.
+    /// Hash of the command or configuration.
     fingerprint: u64,
-    /// Of the state after it.
+    /// Digest of the state after the entry.
     digest: u64,
     server: u64,
 }
@@ -60,13 +60,14 @@ impl Witnesses {
         }
     }
 
-    /// The witness of one server.
+    /// Returns the witness for one server.
     pub fn of(&self, server: u64) -> Arc<dyn Witness> {
         let all = self.clone();
         Arc::new(ServersWitness { server, all })
     }
 
-    /// A server's program has ended: the next one begins anew.
+    /// Forgets a server's position after its process exits, because the next process replays
+    /// entries.
     pub fn on_end(&self, server: u64) {
         self.seen.lock().applied.remove(&server);
     }

@@ -1,7 +1,7 @@
-//! The last look at the znodes, without a log: somebody asked for each, and it was made once.
+//! Checks the final tree without a log: each znode was requested by a client and created once.
 //!
-//! Of a numbered znode only the server knows the path, so whose it is shows in its data. Clients that
-//! give each its own data can so tell which of their unanswered creates were done.
+//! The server chooses the path of a sequential znode, so only the data identifies its request. If
+//! clients use unique data, the tree shows which of their unanswered creates were applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::order::judge_first_parts;
 use crate::promise::Promise;
 use crate::tree::parent_of;
 
-/// How many digits a server puts behind the path that it was asked for.
+/// Length of the sequence number that the server appends to the requested path.
 const DIGITS: usize = 10;
 
 pub(crate) fn judge(judge: &Judge<'_>) {
@@ -19,10 +19,10 @@ pub(crate) fn judge(judge: &Judge<'_>) {
     let Some(tree) = judge.history.last_tree() else {
         return;
     };
-    // By path without the number, and data: how many creates there are, and how many of those may have been
-    // done.
+    // By path prefix and data: the number of creates, and how many of them may have been applied.
     let mut asked: BTreeMap<&str, BTreeMap<&Data, (usize, usize)>> = BTreeMap::new();
-    // Parents whose children are deleted or set: what is gone was there, and data may be another's.
+    // Parents whose children are deleted or updated. There, a missing znode may have existed, and
+    // data may come from another request.
     let mut changed: BTreeSet<&str> = BTreeSet::new();
     for operation in &judge.history.operations {
         let may_be_done = matches!(operation.outcome, Outcome::Done { .. } | Outcome::Unknown);
@@ -39,7 +39,7 @@ pub(crate) fn judge(judge: &Judge<'_>) {
     let mut there: BTreeMap<(&str, &Data), usize> = BTreeMap::new();
     for (path, znode) in &tree.znodes {
         let stem = stem_of(path).filter(|stem| asked.contains_key(stem));
-        // Later versions have somebody else's data.
+        // Later versions hold data from another request.
         if let Some(stem) = stem.filter(|_| znode.stat.version == 0) {
             *there.entry((stem, &znode.data)).or_default() += 1;
         }
@@ -66,7 +66,7 @@ pub(crate) fn judge(judge: &Judge<'_>) {
     }
 }
 
-/// An ephemeral of a session that was recorded was asked for by that session.
+/// Checks that each ephemeral owned by a recorded session was requested by that session.
 fn judge_owners(judge: &Judge<'_>) {
     let mut asked: BTreeSet<(i64, &str)> = BTreeSet::new();
     for operation in &judge.history.operations {
@@ -91,7 +91,7 @@ fn judge_owners(judge: &Judge<'_>) {
     }
 }
 
-/// What a numbered create asks for.
+/// Returns the path prefix and data of a sequential create.
 fn numbered(request: &Request) -> Option<(&str, &Data)> {
     match request {
         Request::Create {
@@ -101,7 +101,7 @@ fn numbered(request: &Request) -> Option<(&str, &Data)> {
     }
 }
 
-/// A path without its number.
+/// Strips the sequence number from a path.
 fn stem_of(path: &str) -> Option<&str> {
     path.get(..path.len().checked_sub(DIGITS)?)
 }

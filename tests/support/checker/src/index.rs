@@ -1,4 +1,4 @@
-//! A history in the orders in which it is judged: by connection, by session, by moment.
+//! Indexes a history by connection, session and time.
 
 use std::collections::BTreeMap;
 
@@ -6,27 +6,27 @@ use quorate_protocol::{AclEntry, Id};
 
 use crate::history::{History, Moment, Operation, Request, SessionStep, WatchEvent};
 
-/// All of one connection.
+/// Everything recorded on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Connection<'h> {
     pub(crate) client: u32,
     pub(crate) server: u64,
     pub(crate) session: i64,
-    /// When its handshake was sent, or else its first request.
+    /// When the handshake was sent or, if none was recorded, the first request.
     pub(crate) from: Moment,
-    /// When its end was seen, if it was.
+    /// When the client saw the connection end, if it did.
     pub(crate) to: Option<Moment>,
-    /// The last zxid that its handshake has named.
+    /// The last-seen zxid sent in the handshake.
     pub(crate) seen: Option<i64>,
-    /// In the order in which they were sent, with their places in the history.
+    /// Operations in send order, with their indexes in the history.
     pub(crate) operations: Vec<(usize, &'h Operation)>,
-    /// In the order in which they arrived.
+    /// Watch events in arrival order.
     pub(crate) events: Vec<&'h WatchEvent>,
-    /// The identities that it has proved, and with which of its requests.
+    /// The authenticated identities, each with the sequence number of its auth request.
     proofs: Vec<(u32, &'h Id)>,
 }
 
-/// What a server has sent.
+/// A message from the server.
 #[derive(Clone, Copy)]
 pub(crate) enum Arrival<'h> {
     Answer(usize, &'h Operation),
@@ -92,7 +92,8 @@ impl<'h> Index<'h> {
         index
     }
 
-    /// The connection with this client, number and server, of which there is something at that moment.
+    /// Returns the connection with this number, adding it if needed, and moves its start back to
+    /// `at` if that is earlier.
     fn connection(
         &mut self,
         (client, number, server): (u32, u32, u64),
@@ -122,7 +123,8 @@ impl<'h> Index<'h> {
         numbers.flat_map(|number| self.connections[number].operations.iter().copied())
     }
 
-    /// The identities that a connection had proved when it sent an operation. Its address is not known here.
+    /// Returns the identities that a connection had authenticated before sending an operation. Its
+    /// IP address is not known here.
     pub(crate) fn identities_at(&self, operation: &Operation) -> Vec<Id> {
         let proofs = &self.connections[&operation.connection].proofs;
         let before = proofs
@@ -133,7 +135,7 @@ impl<'h> Index<'h> {
 }
 
 impl<'h> Connection<'h> {
-    /// Answers and events in the order in which they came; nothing if that is not known.
+    /// Returns responses and events in arrival order, or nothing if that order was not recorded.
     pub(crate) fn arrivals(&self) -> Vec<Arrival<'h>> {
         let answers = self.operations.iter().copied();
         let answers = answers
@@ -150,8 +152,8 @@ impl<'h> Connection<'h> {
     }
 }
 
-/// Whether a log entry holds what was asked for. It may say otherwise whether the stat is wanted, and spell
-/// out the open ACL.
+/// Returns true if a logged write matches a request. They may differ in whether the stat is
+/// requested and whether the open ACL is explicit.
 pub(crate) fn is_same_write(asked: &Request, logged: &Request) -> bool {
     fn plain(mut request: Request) -> Request {
         match &mut request {

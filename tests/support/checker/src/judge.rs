@@ -1,4 +1,4 @@
-//! Judges a history by all promises, and says how much there was to judge.
+//! Checks a history against all guarantees and reports how much was checked.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,31 +13,31 @@ use crate::{
     watches,
 };
 
-/// How many violations of one promise are told; the rest of them are only counted. The first few
-/// say what is wrong, and a history can be long.
+/// How many violations of one guarantee are described; the rest are only counted. The first few
+/// show the problem, and a history can be long.
 const TOLD_PER_PROMISE_MAX: usize = 8;
 
-/// The outcome.
+/// The result of checking a history.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// At most a few of each promise.
+    /// The first few violations of each guarantee.
     pub violations: Vec<Violation>,
-    /// How often each promise was broken.
+    /// The number of violations of each guarantee.
     pub broken: BTreeMap<Promise, u64>,
-    /// Checks that could not be finished: never a pass.
+    /// Checks that could not be completed. These never count as a pass.
     pub undecided: Vec<String>,
     pub tally: Tally,
 }
 
 impl Report {
-    /// Whether everything was judged, and nothing broken.
+    /// Returns true if all checks completed and found no violation.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.broken.is_empty() && self.undecided.is_empty()
     }
 }
 
-/// Judges a history.
+/// Checks a history against all guarantees.
 #[must_use]
 pub fn check(history: &History) -> Report {
     let judge = &Judge::new(history);
@@ -60,11 +60,11 @@ pub fn check(history: &History) -> Report {
     judge.report.take()
 }
 
-/// A server whose disk was full looks for room once a second, and refuses writes until it has made a
-/// segment of its log there. In nanoseconds.
+/// How long a server may keep rejecting writes after its full disk has space again, in nanoseconds.
+/// It checks for free space once a second, and must first create a log segment.
 pub(crate) const ROOM_NOTICED_IN: Moment = 3_000_000_000;
 
-/// A history under judgement.
+/// A history being checked, and the report so far.
 pub(crate) struct Judge<'h> {
     pub(crate) history: &'h History,
     pub(crate) index: Index<'h>,
@@ -83,7 +83,7 @@ impl<'h> Judge<'h> {
         }
     }
 
-    /// The description is made only if it is told.
+    /// Counts a violation. Calls `what` only if the description is included in the report.
     pub(crate) fn violation(&self, promise: Promise, what: impl FnOnce() -> String) {
         let mut report = self.report.borrow_mut();
         let count = report.broken.entry(promise).or_default();
@@ -105,7 +105,8 @@ impl<'h> Judge<'h> {
         count(&mut self.report.borrow_mut().tally);
     }
 
-    /// Whether a write that was not answered may have been refused by a server that has no room for any.
+    /// Returns true if an unanswered write may have been rejected because its server's disk was
+    /// full.
     pub(crate) fn may_have_met_a_full_disk(&self, write: &Operation) -> bool {
         let connection = self.index.connections.get(&write.connection);
         let lost = connection.and_then(|it| it.to).unwrap_or(Moment::MAX);

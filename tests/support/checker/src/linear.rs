@@ -1,16 +1,16 @@
-//! Linearizability, by search: is there an order of what was done, in which each operation stands at
-//! one moment between its question and its answer, and which gives the answers that were given?
+//! Checks linearizability by searching for an order of the operations in which each takes effect
+//! between its request and its response, and which produces the observed responses.
 //!
-//! It trusts no zxid, no log and no version but those in the answers, so it would notice a server
-//! that lies consistently. Zxids only say which order is tried first (`witness`).
+//! The search trusts no zxid, no log and no version except those in responses, so it detects a
+//! server that is consistently wrong. Zxids only determine which order is tried first (`witness`).
 //!
-//! Writes are searched for, and reads that must not be old: those behind a sync or a write of their
-//! own connection. A read may show any state since that one was asked for.
-//! What nobody answered may be done at any later time, or never, unless the log knows; then it only
-//! says whether, and by when.
+//! The search covers writes, and reads that must not be stale: those that follow a sync or a write
+//! on the same connection. Such a read may show any state since that sync or write was sent. An
+//! unanswered write may take effect at any later time, or never. If there is a log, it only
+//! determines whether the write took effect, and by when.
 //!
-//! The paths are split into groups that nothing ties together (`groups`): linearizability of each
-//! is that of the whole. A search that takes too long is reported, never passed.
+//! Paths are split into independent groups (`groups`); the history is linearizable if every group
+//! is. A search that takes too long is reported as undecided, never as a pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,11 +35,11 @@ use search::{Candidate, Claim, Interval, Verdict, search};
 use shown::Shown;
 use witness::explains;
 
-/// How many steps of the model one group may take: up to half a minute, and 100 MB.
-/// Histories that a server made need about one step for each operation.
+/// Maximum model steps per group: up to half a minute and 100 MB. Histories from a real server need
+/// about one step per operation.
 const STEPS_MAX: u64 = 1_000_000;
 
-/// Refusals that the model knows.
+/// The errors that the model can produce.
 const REFUSALS: [ErrorCode; 5] = [
     ErrorCode::NoNode,
     ErrorCode::NodeExists,
@@ -67,7 +67,7 @@ pub(crate) fn judge(judge: &Judge<'_>, oracle: Option<&Oracle<'_>>) {
             parts.entry(group).or_default().push(candidate);
         }
     }
-    // Where others wrote who were not recorded, nothing adds up.
+    // Groups that unrecorded clients wrote to cannot be explained, and are skipped.
     let strange = oracle.into_iter();
     let strange: BTreeSet<&str> = strange
         .flat_map(|oracle| oracle.changed_by_strangers(judge))
@@ -83,7 +83,7 @@ pub(crate) fn judge(judge: &Judge<'_>, oracle: Option<&Oracle<'_>>) {
         let writes = writes.filter(|it| it.request.creates_ephemerals());
         let owners: BTreeSet<i64> = writes.map(|it| it.session).collect();
         candidates.extend(owners.into_iter().filter_map(|owner| known.end_of(owner)));
-        // That the other servers have the same is told elsewhere.
+        // One tree is enough: a separate check verifies that the replicas agree.
         if let Some(tree) = judge.history.last_tree() {
             candidates.extend(groups.paths(group).map(|path| {
                 let seen = tree.znodes.get(path);
@@ -106,7 +106,7 @@ pub(crate) fn judge(judge: &Judge<'_>, oracle: Option<&Oracle<'_>>) {
                 let stuck = stuck.map(|index| candidates[index].operation);
                 let culprit = stuck.and_then(|step| step.operation());
                 let promise = match (stuck, culprit.map(|it| &it.request)) {
-                    // Something that was lost in the end.
+                    // A write is missing from the final state.
                     (_, None) => Promise::AcknowledgedWritesSurvive,
                     (Some(Step::Read { behind_sync, .. }), _) if behind_sync => {
                         Promise::SyncIsABarrier
@@ -129,21 +129,22 @@ pub(crate) fn judge(judge: &Judge<'_>, oracle: Option<&Oracle<'_>>) {
     }
 }
 
-/// All that says when something took effect.
+/// All evidence of when operations took effect.
 struct Known<'a, 'h> {
     judge: &'a Judge<'h>,
     oracle: Option<&'a Oracle<'h>>,
     proofs: Proofs,
-    /// Nothing if there is a log.
+    /// Empty if there is a log.
     shown: Shown<'h>,
 }
 
 impl<'h> Known<'_, 'h> {
-    /// The operations that have to stand somewhere, or may.
+    /// Returns the operations that must or may appear in the linearization.
     fn candidates(&self) -> Vec<Candidate<Step<'h>>> {
         let syncs_count = self.judge.history.header.promises.sync_is_a_barrier;
         let mut candidates = Vec::new();
-        // What such writes do depends on whole subtrees, and on ACLs. The log judges all that happens near them.
+        // Extended writes depend on whole subtrees and on ACLs. Operations under the same top-level
+        // znode are left to the log-based checks.
         let parts = self
             .judge
             .history
@@ -162,7 +163,8 @@ impl<'h> Known<'_, 'h> {
                     .is_some_and(|path| extended.contains(top_of(path)))
         };
         for connection in self.judge.index.connections.values() {
-            // Since when what this connection reads is not old, and whether a sync made it so.
+            // The time from which this connection's reads are fresh, and whether that is due to a
+            // sync.
             let mut since: Option<(Moment, bool)> = None;
             for (index, operation) in &connection.operations {
                 let (request, invoked) = (&operation.request, operation.invoked);
@@ -207,7 +209,8 @@ impl<'h> Known<'_, 'h> {
         candidates
     }
 
-    /// A write that was not answered; `None` if the log knows that it did not take effect.
+    /// Returns the candidate for an unanswered write, or `None` if the log shows that it had no
+    /// effect.
     fn unanswered(&self, index: usize, operation: &'h Operation) -> Option<Candidate<Step<'h>>> {
         let candidate = Candidate::new(Step::Write(operation), Interval::open(operation.invoked));
         let Some(oracle) = self.oracle else {
@@ -226,15 +229,16 @@ impl<'h> Known<'_, 'h> {
             _ => false,
         };
         let mut candidate = candidate.claimed(zxid, false);
-        // Whoever saw a later zxid proves by when.
+        // The first response with this or a later zxid bounds when the write took effect.
         if let Some(proof) = self.proofs.first_at_or_after(zxid) {
             candidate.interval = Interval::closed(operation.invoked, proof);
         }
         is_done.then_some(candidate)
     }
 
-    /// The end of a session, which takes its ephemerals along: when it may be, or has to. `None` if it is not
-    /// before the last look at the tree.
+    /// Returns the candidate for the end of a session, which deletes its ephemerals, with the
+    /// interval in which it may or must occur. Returns `None` if the session outlived the final
+    /// read of the tree.
     fn end_of(&self, session: i64) -> Option<Candidate<Step<'h>>> {
         let mut interval = Interval::open(0);
         let mut closed = None;
@@ -255,7 +259,8 @@ impl<'h> Known<'_, 'h> {
             closed = Some(zxid);
             let tree = self.judge.history.last_tree();
             if let Some(tree) = tree.filter(|tree| zxid > tree.zxid) {
-                // What ended after the look is not missing there, unless the look took its time.
+                // An end after the final read does not show in the tree, unless that read was not
+                // atomic.
                 interval = Interval::open(0);
                 if tree.exact {
                     return None;
@@ -273,12 +278,12 @@ impl<'h> Known<'_, 'h> {
     }
 }
 
-/// The first name in a path.
+/// Returns the first component of a path.
 fn top_of(path: &str) -> &str {
     path.split('/').nth(1).unwrap_or_default()
 }
 
-/// Whether the model knows what makes such an answer.
+/// Returns true if the model covers the operation's request and any error in its response.
 fn is_searchable(operation: &Operation) -> bool {
     let is_known = matches!(
         operation.request,
@@ -292,7 +297,7 @@ fn is_searchable(operation: &Operation) -> bool {
     );
     let mut paths = operation.request.parts().iter().filter_map(Request::path);
     let errors = operation.answers().filter_map(|(_, answer)| answer?.err());
-    // Those of parts that were only rolled back say nothing.
+    // Code 0 marks parts that were only rolled back.
     let error = errors.into_iter().find(|code| *code != 0);
     is_known
         && !paths.any(|path| path.starts_with("/zookeeper"))

@@ -1,8 +1,8 @@
-//! The order of answers, by their zxids: within a session, and across all clients by the clock.
+//! Checks the zxids of responses: within each session, and across all clients in real time.
 //!
-//! It needs no log. A reply's zxid is that of the state it shows, so it never goes back within a
-//! session; a write's own is higher than whatever was answered to anyone before the write was asked
-//! for; a sync's is not lower.
+//! These checks need no log. A response carries the zxid of the state that it shows, so zxids never
+//! decrease within a session. A write's zxid is higher than that of any response received by any
+//! client before the write was sent, and a sync's zxid is at least as high.
 
 use std::collections::BTreeMap;
 
@@ -21,19 +21,19 @@ pub(crate) fn judge(judge: &Judge<'_>) {
     judge_by_the_clock(judge);
 }
 
-/// Whether the zxid in the answer is that of a state. Proofs of identity are answered with 0, and
-/// what the server does not offer with -1.
+/// Returns true if a response's zxid identifies a state. Auth responses carry 0, and responses to
+/// unsupported requests carry -1.
 fn is_state(zxid: &i64) -> bool {
     *zxid > 0
 }
 
-/// `answered` has what the session was told before, and when.
+/// Checks one connection. `answered` holds the times and zxids of the session's earlier responses.
 fn judge_connection(
     judge: &Judge<'_>,
     connection: &Connection<'_>,
     answered: &mut Vec<(Moment, i64)>,
 ) {
-    // The connection before may have gone on for a while, unseen by this one.
+    // The previous connection may have overlapped with this one, so ignore its later responses.
     let before = answered
         .iter()
         .filter(|(returned, _)| *returned < connection.from);
@@ -64,7 +64,7 @@ fn judge_connection(
             arrival = operation.arrival;
         }
         while let Some(event) = events.next_if(|event| event.arrival < operation.arrival) {
-            // Those made up for a watch that is set again have none.
+            // Events synthesized for a re-registered watch have no zxid.
             let Some(zxid) = event.zxid.filter(is_state) else {
                 continue;
             };
@@ -98,7 +98,7 @@ fn judge_connection(
 
 fn judge_by_the_clock(judge: &Judge<'_>) {
     let promises = judge.history.header.promises;
-    // Answers by when they came; questions by when they were sent.
+    // Responses are ordered by arrival time, requests by send time.
     let mut answers: Vec<(Moment, i64)> = Vec::new();
     let mut questions: Vec<(Moment, usize, i64)> = Vec::new();
     for (index, operation) in judge.history.operations.iter().enumerate() {
@@ -107,7 +107,8 @@ fn judge_by_the_clock(judge: &Judge<'_>) {
         };
         let is_done = operation.outcome.is_done();
         let is_write = operation.request.is_write() && is_done;
-        // What servers that name other zxids in read replies say about them counts for nothing.
+        // Ignore non-write responses from servers whose zxids there do not identify the state
+        // shown.
         if promises.replies_name_their_state || is_write {
             answers.extend(operation.returned.map(|returned| (returned, zxid)));
         }
@@ -144,8 +145,8 @@ fn judge_by_the_clock(judge: &Judge<'_>) {
     }
 }
 
-/// Of the writes that were under way when a connection ended, a first part is done. `is_done` says so of
-/// those of which it is known.
+/// Checks that the applied writes form a prefix of those in flight when a connection ended.
+/// `is_done` returns whether a write was applied, or `None` if that is unknown.
 pub(crate) fn judge_first_parts(
     judge: &Judge<'_>,
     connection: &Connection<'_>,
@@ -157,7 +158,7 @@ pub(crate) fn judge_first_parts(
             continue;
         }
         match (is_done(*index, operation), skipped) {
-            // A server refuses extended writes until it has heard that all others know them.
+            // A server rejects extended writes until it knows that all peers support them.
             (Some(false), None)
                 if !judge.may_have_met_a_full_disk(operation)
                     && !operation.request.is_extended() =>

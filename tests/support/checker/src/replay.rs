@@ -1,8 +1,7 @@
-//! The log, applied again: a naive tree and a table of sessions, by the rules that every replica
-//! follows.
+//! Replays the log on a naive tree and session table, following the same rules as the replicas.
 //!
-//! [`Replay::apply`] says what an entry did. Whether anyone was told the truth about it is for
-//! others to judge.
+//! [`Replay::apply`] returns the effect of an entry. Other modules check that clients received
+//! matching responses.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +10,11 @@ use quorate_protocol::ErrorCode;
 use crate::history::{LogCommand, LogEntry, Origin, Reply};
 use crate::tree::{Author, Tree};
 
-/// A session, as the log has it.
+/// A session's state according to the log.
 #[derive(Clone, Debug)]
 pub struct Session {
     password: u64,
-    /// Of the connection that it belongs to: its last proposal that counted.
+    /// The last accepted proposal of the connection that owns the session.
     last: Origin,
     attached_at: i64,
 }
@@ -23,11 +22,11 @@ pub struct Session {
 /// The effect of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing that a client could be told of.
+    /// No effect that is reported to a client.
     Nothing,
-    /// It was not the next of its connection: as if it were not in the log.
+    /// The entry was out of sequence for its connection, and is ignored.
     Void,
-    /// It came from a connection that has lost its session, and did nothing.
+    /// The entry came from a connection that no longer owns the session, and had no effect.
     Moved,
     Opened {
         session: i64,
@@ -41,13 +40,14 @@ pub enum Effect {
         session: i64,
         expired: bool,
     },
-    /// A session was to expire that has been attached since.
+    /// An expiry was ignored because the session was reattached or wrote since, or had already
+    /// ended.
     NotExpired,
-    /// Nobody here knows what it did: from here on nothing can be judged.
+    /// The command is unknown to the checker, so nothing after it can be checked.
     Unknown,
 }
 
-/// The state that all entries so far make.
+/// The state after all entries so far.
 #[derive(Clone, Debug, Default)]
 pub struct Replay {
     pub tree: Tree,
@@ -55,7 +55,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Applies one entry. What it did to the tree is then among the tree's changes.
+    /// Applies one entry. Its modifications are appended to the tree's `changes`.
     pub fn apply(&mut self, entry: &LogEntry) -> Effect {
         let zxid = entry.zxid;
         match &entry.command {
@@ -131,7 +131,7 @@ impl Replay {
         }
     }
 
-    /// The session belongs to whoever proposed the entry.
+    /// Assigns the session to the connection that proposed the entry.
     fn grant(&mut self, session: i64, password: u64, entry: &LogEntry) {
         let granted = Session {
             password,
@@ -141,7 +141,8 @@ impl Replay {
         self.sessions.insert(session, granted);
     }
 
-    /// Whether an entry is the next of the connection that the session belongs to; if not, all that it does.
+    /// Accepts an entry if it is next in sequence on the connection that owns the session.
+    /// Otherwise returns the entry's effect as the error.
     fn admit(&mut self, session: i64, origin: Origin) -> Result<(), Effect> {
         let Some(known) = self.sessions.get_mut(&session) else {
             return Err(Effect::Written(Err(ErrorCode::SessionExpired)));

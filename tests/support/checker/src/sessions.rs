@@ -1,7 +1,8 @@
-//! Sessions: none ends too early, none lives for ever, none comes back.
+//! Checks that no session expires early, lives forever, or returns after it has ended.
 //!
-//! When an entry was committed nobody here knows. But an answer whose zxid is not lower proves that
-//! it had been, and a client that was refused is proof as well: so an end has a latest moment.
+//! The commit time of an entry is unknown. However, a response with the same or a higher zxid
+//! proves that the entry was committed, and so does a rejected resume. This gives an upper bound on
+//! the time at which a session ended.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +14,20 @@ use crate::proofs::Proofs;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// One session, as its client knows it.
+/// A session as its client observed it.
 #[derive(Default)]
 struct Life {
-    /// Handshakes that were granted: when they were sent and answered, and the timeout, in
-    /// nanoseconds.
+    /// Successful handshakes: send time, response time and timeout, in nanoseconds.
     granted: Vec<(Moment, Moment, u64)>,
-    /// Of those, the ones that resumed it.
+    /// Send times of the successful handshakes that resumed the session.
     resumed: Vec<Moment>,
     opened: u32,
     /// When each acknowledged touch was sent.
     touches: Vec<Moment>,
-    /// When a server first said that it has ended.
+    /// When a server first reported that the session had ended.
     refused: Option<Moment>,
     abandoned: Option<Moment>,
-    /// The client asked to close it, whatever came of that.
+    /// The client sent a close request, whatever its outcome.
     may_be_closed: bool,
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn judge(judge: &Judge<'_>, oracle: Option<&Oracle<'_>>) {
                 format!("{session:#x} was opened {} times", life.opened)
             });
         }
-        // The latest moment at which it may have ended.
+        // The upper bound on when the session ended.
         let by_answers = end.and_then(|(zxid, _)| proofs.first_at_or_after(zxid));
         if let Some(ended_by) = by_answers.into_iter().chain(life.refused).min() {
             for resumed in life.resumed.iter().filter(|resumed| **resumed > ended_by) {
@@ -64,8 +64,8 @@ pub(crate) fn judge(judge: &Judge<'_>, oracle: Option<&Oracle<'_>>) {
     }
 }
 
-/// Of each session: when the last touch was sent that was acknowledged, and until when it lives for
-/// certain by that. Nothing where such touches do not count.
+/// Returns, for each session, the send time of its last acknowledged touch and the time until which
+/// that touch guarantees it lives. Empty if the server makes no such guarantee.
 pub(crate) fn lived_until(history: &History) -> BTreeMap<i64, (Moment, Moment)> {
     if !history.header.promises.acknowledged_touches_count {
         return BTreeMap::new();
@@ -130,14 +130,15 @@ fn lives_of(history: &History) -> BTreeMap<i64, Life> {
     lives
 }
 
-/// Whether an answer means that the leader heard of the session. A read is answered by any server.
+/// Returns true if the response proves that the leader heard from the session. Reads do not,
+/// because any server answers them.
 fn is_acknowledged_touch(operation: &Operation) -> bool {
     let request = &operation.request;
     let is_heard = request.is_write() || matches!(request, Request::Ping | Request::Sync { .. });
     is_heard && operation.outcome.is_done()
 }
 
-/// What a client was told of its session, and the log does not have.
+/// Checks a session's handshake results against the log.
 fn judge_by_log(judge: &Judge<'_>, oracle: &Oracle<'_>, session: i64, life: &Life) {
     let logged = oracle.sessions.get(&session);
     let (opened, granted) = logged.map_or((0, 0), |it| (it.opened, it.granted.len()));
@@ -189,8 +190,8 @@ fn judge_expiry(judge: &Judge<'_>, session: i64, life: &Life, ended_by: Moment) 
             )
         });
     }
-    // An answered read is a touch as well. The leader hears of it later, in its own time, so it counts only
-    // while all is well, and only if the session had that much time left.
+    // A successful read is also a touch. The leader learns of it asynchronously, so it counts only
+    // in the absence of faults, and only if the session had at least a tick left.
     let header = &judge.history.header;
     let (Some(calm), Some(timeout)) =
         (calm_since(judge.history, ended_by), life.shortest_timeout())
@@ -221,8 +222,9 @@ fn judge_expiry(judge: &Judge<'_>, session: i64, life: &Life, ended_by: Moment) 
     }
 }
 
-/// Since when all is well, a new leader included, after the faults that began by `moment`; `None` if one
-/// of them has no end, or if nobody knows how long that takes.
+/// Returns the time by which the ensemble has recovered, including an election, from the faults
+/// that began by `moment`. Returns `None` if one of them never ends or the recovery time is
+/// unknown.
 fn calm_since(history: &History, moment: Moment) -> Option<Moment> {
     let header = &history.header;
     if header.election == 0 || header.tick == 0 {
@@ -234,11 +236,11 @@ fn calm_since(history: &History, moment: Moment) -> Option<Moment> {
     })
 }
 
-/// A session whose client is gone for good.
+/// Checks that an abandoned session eventually expires.
 fn judge_immortality(judge: &Judge<'_>, oracle: Option<&Oracle<'_>>, session: i64, life: &Life) {
     let history = judge.history;
     let header = &history.header;
-    // While faults are on it may take any time, and a new leader begins to count anew.
+    // Expiry is unbounded during faults, and a new leader restarts the timeout.
     let (Some(abandoned), Some((_, _, timeout)), Some(calm), None) = (
         life.abandoned,
         life.granted.last(),

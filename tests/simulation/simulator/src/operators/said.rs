@@ -1,7 +1,7 @@
-//! The log messages of each server.
+//! Captures the log messages of each server.
 //!
-//! A server that does not serve has to say why. This hears the lines that an operator would read, of
-//! every program of a life, and knows by the task that said it whose line it is.
+//! A server that is not serving must log why. This module collects the lines that an operator would
+//! read from every simulated process, and attributes each line by the task that logged it.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -17,16 +17,16 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Lines that are kept of each program.
+/// Maximum number of lines kept per process.
 const LINES_MAX: usize = 200;
-/// Messages that do not help somebody who asks why there is no service.
+/// Messages that do not explain why a server is not serving.
 const BESIDE_THE_POINT: &[&str] = &[
     "listening for the other servers on all addresses",
     "there is no leader",
     "there is a leader",
 ];
 
-/// A line of a log.
+/// A log line.
 #[derive(Clone, Debug)]
 pub struct Line {
     pub at: Instant,
@@ -35,26 +35,28 @@ pub struct Line {
 }
 
 impl Line {
-    /// Whether it may tell an operator why the server does not serve: a warning, or what it waits for.
+    /// Returns true if the line may tell an operator why the server is not serving: it is a warning
+    /// or an error, or names what the server is waiting for.
     pub fn may_tell_why(&self) -> bool {
         let is_beside = BESIDE_THE_POINT.iter().any(|it| self.text.contains(it));
         !is_beside && (self.level <= Level::WARN || self.text.starts_with("waiting"))
     }
 }
 
-/// All that was said. Clones are the same.
+/// All captured log lines. Clones share them.
 #[derive(Clone, Default)]
 pub struct Said(Arc<Mutex<BTreeMap<u64, Vec<Line>>>>);
 
 impl Said {
-    /// The messages since then of the program whose host was made of `seed`.
+    /// Returns the lines logged at or after `since` by the process whose host has this `seed`.
     pub fn since(&self, seed: u64, since: Instant) -> Vec<Line> {
         let said = self.0.lock();
         let lines = said.get(&seed).into_iter().flatten();
         lines.filter(|line| line.at >= since).cloned().collect()
     }
 
-    /// Runs `life` with this listening, on this thread. What the environment asks to see is printed.
+    /// Runs `life` on this thread and captures its logs. Also prints the lines that `RUST_LOG`
+    /// selects.
     pub fn listen<T>(&self, life: impl FnOnce() -> T) -> T {
         let heard = Targets::new().with_target("quorate_server", LevelFilter::INFO);
         let shown = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("off"));
@@ -91,7 +93,7 @@ impl<S: Subscriber> Layer<S> for Ear {
     }
 }
 
-/// An event as one line.
+/// Formats an event as one line.
 #[derive(Default)]
 struct Text {
     message: String,

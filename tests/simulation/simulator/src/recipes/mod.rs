@@ -1,15 +1,16 @@
-//! Services that bet on the client crate and its recipes, in the simulation: they lock, elect, count, queue,
-//! keep znodes and follow a tree while everything breaks, and in the end it is judged whether what they
-//! were promised was so.
+//! Simulated services that rely on the client crate and its recipes. They lock, elect, count,
+//! queue, maintain znodes and follow a tree under faults, and the recipes' guarantees are checked.
 //!
-//! Now and then one is cut off from all servers, or stands still: then others take over, and it must not
-//! go on when it is back.
+//! Occasionally a service is partitioned from all servers, or paused. Other services then take
+//! over, and it must not resume its work when it returns.
 //!
-//! Judged as it happens: nobody is at work under a lock, or leads an election, that is another's.
-//! In the end: each count was made once or its caller was told that nobody knows, each job was done once or
-//! is still on the queue, every kept znode is there, every
-//! follower has the tree that the servers have, everybody can lock again, and after all have gone
-//! nothing of theirs is left. Grants and guarded writes go into the history, whose judge looks at tokens.
+//! Checked during the run: no service works under a lock or leadership that another one holds.
+//!
+//! Checked at the end: each increment was applied once or reported with an unknown outcome, each
+//! job was done once or is still queued, every maintained znode exists, every follower's tree
+//! matches the servers', every service can lock again, and nothing is left behind after all have
+//! closed. Grants and guarded writes are recorded in the history, where the checker verifies
+//! fencing tokens.
 
 pub mod connector;
 mod jobs;
@@ -52,38 +53,38 @@ const ELECTION: &str = "/recipes/election";
 const QUEUE: &str = "/recipes/queue";
 const NODES: &str = "/recipes/nodes";
 const TREE: &str = "/recipes/tree";
-/// Set only by who holds the lock.
+/// Written only by lock holders.
 const FENCED: &str = "/recipes/fenced";
 
-/// Marks in a run's history: somebody had to stop at once, as the lock may have been another's.
+/// History mark: a holder had to stop immediately because another client may have held the lock.
 pub const LOCK_LOST: &str = "lock lost over the work";
 /// Work was dropped because it had missed its progress deadline.
 pub const WORK_STALLED: &str = "work dropped for lack of progress";
 /// A leader has handed over to a candidate of a higher rank.
 pub const OUTRANKED: &str = "leadership handed to a higher rank";
-/// Somebody was granted a lock whose last holder stood still and knew nothing of it.
+/// A service was granted a lock while the previous holder was paused and unaware of it.
 pub const GRANTED_MEANWHILE: &str = "granted while the last holder stood still";
 
-/// How often it is looked whether a znode has come to be as it should.
+/// Polling interval while waiting for a znode to reach its expected state.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// The data of all znodes below a path.
 type Tree = BTreeMap<String, Bytes>;
 
-/// Several services at work.
+/// A set of running services.
 pub struct Recipes {
     services: Vec<Service>,
-    /// Takes no part, and looks at the result.
+    /// The client that checks the result. It takes no part in the workload.
     judge: Client,
     ledger: Ledger,
     stop: CancellationToken,
-    /// The state that followers have to arrive at.
+    /// The final tree that followers must converge on.
     tree: watch::Sender<Option<Arc<Tree>>>,
     workers: Vec<(String, JoinHandle<()>)>,
     followers: Vec<(String, JoinHandle<()>)>,
 }
 
-/// One of them: a client, and the znode that it keeps.
+/// One service: a client and the znode that it maintains.
 struct Service {
     number: usize,
     client: Client,
@@ -91,7 +92,8 @@ struct Service {
 }
 
 impl Recipes {
-    /// Sets `count` services to work, on nodes from `first` on; the one behind them judges.
+    /// Starts `count` services on consecutive nodes from `first`. The checking client uses the next
+    /// node.
     pub fn start(
         seed: u64,
         count: u32,
@@ -193,8 +195,8 @@ impl Recipes {
         }
     }
 
-    /// To be called when all is well again: has everybody end what is under way, and judges. Each step
-    /// may take `within`.
+    /// Lets the services finish their work in flight, then checks the result. Call this after all
+    /// faults are healed. Each step may take up to `within`.
     pub async fn settle(mut self, within: Duration) {
         self.stop.cancel();
         let workers = std::mem::take(&mut self.workers);
@@ -235,7 +237,7 @@ impl Recipes {
         Ok(())
     }
 
-    /// Takes what is left.
+    /// Drains the queue and checks the remaining jobs against the ledger.
     async fn judge_queue(&self) -> Result<(), quorate_recipes::Error> {
         self.judge.sync(ROOT).await?;
         let queue = Queue::new(&self.judge, QUEUE);
@@ -244,7 +246,7 @@ impl Recipes {
             match queue.try_take().await? {
                 Some(job) => left.push(String::from_utf8_lossy(&job).into_owned()),
                 None if queue.count().await? == 0 && queue.taken().await?.is_empty() => break,
-                // A worker that has ended gives its claim back as soon as it has a server.
+                // A stopped worker releases its claim as soon as it reconnects.
                 None => tokio::time::sleep(LOOK).await,
             }
         }
@@ -253,8 +255,8 @@ impl Recipes {
     }
 }
 
-/// That it keeps its znode, and can still get the lock. It may have yet to hear that its session ended
-/// while it was cut off, and then makes its znode anew.
+/// Checks that a service still has its znode and can acquire the lock. The service may not know yet
+/// that its session expired during a partition; it recreates the znode once it does.
 async fn judge_service(service: &Service, judge: &Client) -> Result<(), quorate_recipes::Error> {
     let path = format!("{NODES}/{}", service.number);
     loop {
@@ -277,7 +279,7 @@ async fn judge_service(service: &Service, judge: &Client) -> Result<(), quorate_
     mutex.acquire().await?.release().await
 }
 
-/// That nothing ephemeral is left of those who have gone.
+/// Checks that the closed services left no ephemeral znodes behind.
 async fn judge_rest(judge: &Client, ledger: &Ledger) -> Result<(), quorate_recipes::Error> {
     judge.sync(ROOT).await?;
     let permits = ["leases", "locks"].map(|below| format!("{SEMAPHORE}/{below}"));
@@ -295,7 +297,8 @@ async fn judge_rest(judge: &Client, ledger: &Ledger) -> Result<(), quorate_recip
     Ok(())
 }
 
-/// Does something that has to succeed in time, as all is well; errors that may pass are retried.
+/// Runs a step that must succeed in time because all faults are healed. An error or a timeout is a
+/// violation.
 async fn judged(
     what: &str,
     within: Duration,
@@ -311,7 +314,7 @@ async fn judged(
     }
 }
 
-/// Waits for tasks that have to end in time.
+/// Waits for the tasks to finish. A task that fails or exceeds `within` is a violation.
 async fn end_all(tasks: Vec<(String, JoinHandle<()>)>, within: Duration, ledger: &Ledger) {
     let end = Instant::now() + within;
     for (name, mut task) in tasks {

@@ -1,4 +1,4 @@
-//! The work of a service, over and over.
+//! The work loops of a service.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,12 +24,13 @@ use super::{
 };
 use crate::network::{SimNetwork, Way};
 
-/// For a lock that others hold.
+/// How long to wait for a lock that is held by another service.
 const LOCK_PATIENCE: Duration = Duration::from_secs(20);
 /// All services request the brief lock together, at this interval.
 const BURST_MS: u64 = 10_000;
-/// Between two steps under a lock. It is held for long and little is done: what counts is what becomes of
-/// it meanwhile, and every request costs the simulation of a dozen messages.
+/// Maximum pause between two steps under a lock. Locks are held for long with few requests, because
+/// the point is what happens to the lock meanwhile, and each request costs a dozen simulated
+/// messages.
 const HELD_MS_MAX: u64 = 4_000;
 const REST_MS_MAX: u64 = 15_000;
 /// A little longer than a pause, so that slow writes miss it too.
@@ -38,19 +39,19 @@ const PROGRESS_DEADLINE: Duration = Duration::from_millis(HELD_MS_MAX + 500);
 const HUNG_PAUSE: Duration = Duration::from_millis(250);
 const HUNG_STEPS: u32 = 40;
 const RANK_DELAY: Duration = Duration::from_secs(1);
-/// Of the semaphore.
+/// Capacity of the semaphore.
 const PERMITS: u32 = 2;
-/// Znodes that come and go: so many, with so many below each.
+/// Fan-out of the changing tree, at each of its two levels.
 const TREE_WIDTH: u32 = 8;
 
 pub(super) type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// One of the things that a service does at once.
+/// One of the concurrent activities of a service.
 pub(super) struct Worker {
     pub(super) number: usize,
     pub(super) client: Client,
     pub(super) network: SimNetwork,
-    /// From its node to each server.
+    /// The links from the service's node to each server.
     pub(super) links: Vec<Way>,
     pub(super) ledger: Ledger,
     pub(super) stop: CancellationToken,
@@ -95,17 +96,17 @@ impl Work {
         }
     }
 
-    /// Notes what came of a write that a server refuses once the lock is another's.
+    /// Records the outcome of a guarded write, which the server rejects once the lock is lost.
     fn note(&self, token: i64, written: Result<Committed, ClientError>) {
         match written {
-            // Of those who share, one may well write after another.
+            // Only exclusive holders are recorded: shared holders may write in any order.
             Ok(committed) if self.share == Share::Alone => {
                 if let Some(stat) = committed.set(1) {
                     self.ledger.guarded(self.lock, token, stat.mzxid.0);
                 }
             }
             Ok(_) => {}
-            // Of the first step, which asks for the holder's znode.
+            // The first operation, which checks the holder's znode, failed.
             Err(error) if error.is(Reason::NoNode) && error.target().index() == Some(0) => {
                 self.ledger.mark("write refused under the lock");
             }
@@ -119,12 +120,12 @@ impl Worker {
         !self.stop.is_cancelled()
     }
 
-    /// Before it tries again what has failed.
+    /// Backs off before a retry.
     async fn retry(&mut self) {
         pause(&mut self.random, &self.stop, 100..=1000).await;
     }
 
-    /// Between two things that it does.
+    /// Pauses between two iterations.
     async fn rest(&mut self) {
         pause(&mut self.random, &self.stop, 1..=REST_MS_MAX).await;
     }
@@ -140,7 +141,7 @@ impl Worker {
         }
     }
 
-    /// Takes a lock, of one kind or another, and works under it.
+    /// Repeatedly acquires a random kind of lock and works under it.
     pub(super) async fn lock(mut self) {
         let identity = format!("service-{}", self.number);
         let mutex = Mutex::new(&self.client, LOCK)
@@ -221,7 +222,7 @@ impl Worker {
         }
     }
 
-    /// Leads for a while whenever it can.
+    /// Repeatedly runs for election and leads for a while.
     pub(super) async fn lead(mut self) {
         let election = Election::new(&self.client, ELECTION)
             .identity(format!("service-{}", self.number))
@@ -271,7 +272,7 @@ impl Worker {
         }
     }
 
-    /// Puts jobs on a queue, and does those that are there.
+    /// Enqueues and processes jobs.
     pub(super) async fn queue(mut self) {
         let queue = Queue::new(&self.client, QUEUE).identity(&format!("service-{}", self.number));
         let mut jobs = 0_u32;
@@ -294,7 +295,7 @@ impl Worker {
                 2 => queue.try_take().await,
                 _ => match queue.try_take_locked().await {
                     Ok(Some(item)) => {
-                        // Others may have it, if this takes longer than the session lives.
+                        // Another service may take the job if this pause outlasts the session.
                         pause(&mut self.random, &self.stop, 1..=HELD_MS_MAX).await;
                         let job = item.data().clone();
                         item.done().await.map(|()| Some(job))
@@ -323,7 +324,7 @@ impl Worker {
         }
     }
 
-    /// Has znodes come, change and go.
+    /// Creates, updates and deletes znodes at random.
     pub(super) async fn plant(mut self) {
         let mut changes = 0_u64;
         while self.goes_on() {
@@ -348,14 +349,14 @@ impl Worker {
                 Err(error) if error.is(Reason::NoNode) || error.is(Reason::NotEmpty) => {}
                 Err(_) => self.retry().await,
             }
-            // Often many at once.
+            // Changes often come in bursts.
             if self.random.random_bool(0.4) {
                 self.rest().await;
             }
         }
     }
 
-    /// Keeps the tree in memory until it is as it has to be in the end.
+    /// Follows the tree in memory until it matches the expected final tree.
     pub(super) async fn follow(mut self, mut expected: watch::Receiver<Option<Arc<Tree>>>) {
         let mut tree = loop {
             match self.client.tree(TREE).await {
@@ -397,7 +398,7 @@ impl Worker {
         }
     }
 
-    /// Before another attempt, also when all others end.
+    /// Backs off before a retry. Unlike `retry`, this still sleeps after the stop signal.
     async fn nap(&mut self) {
         let ms = self.random.random_range(50..500);
         tokio::time::sleep(Duration::from_millis(ms)).await;
@@ -408,7 +409,7 @@ fn number_of(token: FencingToken) -> i64 {
     i64::try_from(token.get()).unwrap_or(i64::MAX)
 }
 
-/// The tree as the servers have it.
+/// Reads the current tree from the servers.
 pub(super) async fn read_tree(client: &Client) -> Result<Tree, ClientError> {
     client.sync(TREE).await?;
     let mut tree = Tree::new();

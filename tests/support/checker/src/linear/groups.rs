@@ -1,8 +1,8 @@
-//! Which paths can be judged apart from each other.
+//! Partitions paths into groups that can be checked independently.
 //!
-//! A multi ties its paths together. A parent and its children are tied if the children could see it
-//! come or go, if it hands out their numbers, or if its children were listed. A parent that was
-//! there before anybody asked for a child, and stays, ties nothing.
+//! A multi ties its paths together. A parent is tied to its children if they could observe its
+//! creation or deletion, if it assigns their sequence numbers, or if its children were listed. A
+//! parent that existed before any request for a child, and is never deleted, adds no other ties.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +15,21 @@ use super::search::Candidate;
 /// The requests for one path.
 #[derive(Default)]
 struct Seen {
-    /// When it had been created for good, if ever.
+    /// The earliest time by which the znode is known to have been created.
     created_by: Option<Moment>,
     may_be_created: bool,
     may_be_deleted: bool,
     is_temporary: bool,
     is_reaped: bool,
-    /// The first time that somebody asked for a child.
+    /// The time of the first request for a child.
     children_from: Option<Moment>,
-    /// It numbers its children, or they were listed, or were in the way of a delete.
+    /// The znode assigns sequence numbers, or its children were listed or could block a delete.
     is_counted: bool,
-    /// It may have children with numbers that nobody was told.
+    /// The znode may have sequential children whose paths no client received.
     has_unknown_numbers: bool,
 }
 
-/// Each group goes by the name of its first path.
+/// The groups of paths, each identified by its first path.
 pub(super) struct Groups<'h> {
     paths: BTreeMap<&'h str, Seen>,
     group_of: BTreeMap<&'h str, &'h str>,
@@ -81,7 +81,7 @@ impl<'h> Groups<'h> {
         self.group_of.get(path).copied()
     }
 
-    /// Whether a znode was there before anybody asked for a child, and stays.
+    /// Returns true if a znode existed before any request for a child and is never deleted.
     pub(super) fn is_settled(&self, path: &str) -> bool {
         let Some(seen) = self.paths.get(path) else {
             return false;
@@ -102,20 +102,21 @@ impl<'h> Groups<'h> {
         groups.into_iter().flatten()
     }
 
-    /// Whether the server itself deletes some of it, nobody knows when.
+    /// Returns true if the server may delete a znode of the group at an unknown time (container or
+    /// TTL).
     pub(super) fn is_reaped(&self, group: &str) -> bool {
         self.members[group]
             .iter()
             .any(|path| self.paths[path].is_reaped)
     }
 
-    /// All but the root.
+    /// Returns the paths of a group, except the root.
     pub(super) fn paths(&self, group: &str) -> impl Iterator<Item = &'h str> {
         let members = self.members[group].iter().copied();
         members.filter(|path| *path != "/")
     }
 
-    /// For people.
+    /// Returns a name for the group, for messages.
     pub(super) fn name(&self, group: &str) -> String {
         let paths: Vec<&str> = self.paths(group).collect();
         match paths[..] {
@@ -140,21 +141,23 @@ impl<'h> Groups<'h> {
                     child = created.map(|path| &**path);
                     seen.is_counted = true;
                     seen.note_use(call);
-                    // Of those without an answer nobody knows the path; their parent stands for them.
+                    // The path of an unanswered sequential create is unknown, so the parent
+                    // represents it.
                     seen.has_unknown_numbers |= child.is_none() && !is_refused;
                     seen.is_temporary |= kind.is_ephemeral();
                     seen.is_reaped |= matches!(kind, CreateKind::TtlSequential { .. });
                 }
                 if let Some(child) = child {
                     let seen = self.paths.entry(child).or_default();
-                    // Refused ones as well: whether their parent was there mattered to them.
+                    // Includes rejected creates, whose result also depends on whether the parent
+                    // exists.
                     seen.may_be_created = true;
                     if !is_refused {
                         seen.note_create(*kind, operation.returned);
                     }
                 }
             }
-            // Whoever asks for a path may meet its parent in any state.
+            // A request for a path may observe its parent in any state.
             if let Some(parent) = child.and_then(parent_of) {
                 self.paths.entry(parent).or_default().note_use(call);
             }
@@ -177,7 +180,7 @@ impl Seen {
     }
 }
 
-/// The path that decides a request's group: for a numbered create that is the parent's.
+/// Returns the path that determines a request's group: the parent's for a sequential create.
 fn target_of(request: &Request) -> &str {
     let path = request.path().map_or("", |path| path);
     match request {
@@ -186,7 +189,7 @@ fn target_of(request: &Request) -> &str {
     }
 }
 
-/// Sets of paths that are joined pair by pair: from each path but the first of a set to one before it.
+/// A union-find structure over paths. Each path except the first of its set maps to an earlier one.
 #[derive(Default)]
 struct Ties<'h>(BTreeMap<&'h str, &'h str>);
 

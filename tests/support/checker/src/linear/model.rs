@@ -1,7 +1,7 @@
-//! The search's model: the naive [`Tree`], with the znodes of one group.
+//! The model for the search: the naive [`Tree`], restricted to the znodes of one group.
 //!
-//! The search is not to trust zxids and times, so they are all 0 here, and nothing that depends on them is
-//! compared. Nor are ACLs: everybody may do everything.
+//! The search must not trust zxids or timestamps, so they are all 0 here and nothing that depends
+//! on them is compared. ACLs are not checked either: every operation is permitted.
 
 use std::hash::{Hash, Hasher};
 
@@ -13,21 +13,22 @@ use crate::tree::{Author, Tree, parent_of};
 use super::groups::Groups;
 use super::search::{Model, Next};
 
-/// An operation, as the search tries it.
+/// An operation that the search can apply to the model.
 #[derive(Clone, Copy)]
 pub(super) enum Step<'h> {
     Write(&'h Operation),
     Read {
         operation: &'h Operation,
-        /// A sync has made it recent.
+        /// The read must be fresh because of a preceding sync.
         behind_sync: bool,
     },
-    /// A session ends. If that need not be, it does so only where it owns something.
+    /// The end of a session. Unless `must` is set, it is tried only where the session owns
+    /// ephemerals.
     End {
         session: i64,
         must: bool,
     },
-    /// A znode in the end; `None`: there is none.
+    /// The final state of a znode; `seen` is `None` if it does not exist.
     Final {
         path: &'h str,
         seen: Option<&'h FinalZnode>,
@@ -35,7 +36,7 @@ pub(super) enum Step<'h> {
 }
 
 impl<'h> Step<'h> {
-    /// `None`: it is none of the history.
+    /// Returns the recorded operation, or `None` for a synthetic step.
     pub(super) fn operation(&self) -> Option<&'h Operation> {
         match self {
             Self::Write(operation) | Self::Read { operation, .. } => Some(operation),
@@ -56,7 +57,7 @@ impl<'g, 'h> Trees<'g, 'h> {
         Self {
             groups,
             group,
-            // An ACL may be for whoever has proved to be somebody.
+            // An `auth` ACL requires an authenticated identity.
             identities: [Id::superuser(), Id::digest(b"")],
         }
     }
@@ -79,7 +80,7 @@ impl<'g, 'h> Trees<'g, 'h> {
             result => result.is_ok(),
         };
         let is_so = match &operation.outcome {
-            // It may have been done in any way.
+            // Without a response, any successful result matches.
             Outcome::Unknown => is_done,
             outcome => is_told(&result, outcome),
         };
@@ -96,7 +97,7 @@ impl<'h> Model for Trees<'_, 'h> {
 
     fn initial(&self) -> Tree {
         let mut tree = Tree::default();
-        // Parents in other groups were there all along, or never matter.
+        // Parents in other groups either existed throughout or do not matter.
         let parents = self.groups.paths(self.group).filter_map(parent_of);
         let others = parents.filter(|parent| self.groups.of_path(parent) != Some(self.group));
         for parent in others.filter(|parent| self.groups.is_settled(parent)) {
@@ -114,7 +115,8 @@ impl<'h> Model for Trees<'_, 'h> {
                 }
                 tree.end_session(*session, 0);
                 tree.changes.clear();
-                // A change even if it owned nothing: what it has yet to create cannot come later.
+                // Counts as a change even without ephemerals: the session's pending creates cannot
+                // follow it.
                 Next::Changed
             }
             Step::Read { operation, .. } => {
@@ -132,12 +134,12 @@ impl<'h> Model for Trees<'_, 'h> {
     }
 }
 
-/// But for zxids and times, and what has happened to the children.
+/// Compares stats, ignoring zxids, timestamps and changes to children.
 fn are_alike(one: &Stat, other: &Stat) -> bool {
     (one.version, one.ephemeral_owner) == (other.version, other.ephemeral_owner)
 }
 
-/// Equal ones answer alike.
+/// Hashes the fields that determine the model's responses.
 impl Hash for Tree {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         for (path, znode) in self.znodes() {
@@ -148,7 +150,7 @@ impl Hash for Tree {
     }
 }
 
-/// Whether an answer says what came of it here.
+/// Returns true if the recorded outcome matches the model's result.
 fn is_told(result: &Result<Reply, ErrorCode>, outcome: &Outcome) -> bool {
     match (result, outcome) {
         (Ok(result), Outcome::Done { reply, .. }) => result.is_told_by(reply, are_alike),

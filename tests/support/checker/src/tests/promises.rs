@@ -1,6 +1,6 @@
-//! For each promise, at least one history that breaks it: good ones, spoilt.
+//! For each guarantee, at least one history that violates it, made by corrupting a valid history.
 //!
-//! [`every_promise_is_here`] sees to it that none is forgotten.
+//! [`every_promise_is_here`] ensures that no guarantee is left out.
 
 use quorate_protocol::{AclEntry, Id, Perms};
 
@@ -19,7 +19,7 @@ use super::{
 
 type Spoiler = fn(&mut History);
 
-/// A good history with a bit of everything. The comments are indexes of its operations.
+/// A valid history with a mix of operations. The trailing comments are the operations' indexes.
 fn good() -> History {
     let (mut world, one, two) = two_clients();
     world.ask(one, create("/a")); // 0
@@ -48,15 +48,16 @@ fn good() -> History {
     world.finish()
 }
 
-/// Spoilt histories and the promise that each breaks, with the log and, where the second is true, without it.
+/// Corruptions of the valid history, each with the guarantee that it violates. The flag is true if
+/// the violation must also be detected without the log.
 const SPOILERS: &[(Promise, bool, Spoiler)] = &[
-    // A write that the log does not have.
+    // A write that is missing from the log.
     (Promise::AcknowledgedWritesSurvive, false, |history| {
         let zxid = *zxid_of(history, 5);
         let entries = &mut history.log.as_mut().unwrap().entries;
         entries.retain(|entry| entry.zxid != zxid);
     }),
-    // A write that is gone in the end.
+    // A write that is missing from the final tree.
     (Promise::AcknowledgedWritesSurvive, true, |history| {
         for tree in &mut history.trees {
             tree.znodes.get_mut("/b").unwrap().data = Data::from("old");
@@ -66,7 +67,7 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
     (Promise::NothingIsDoneTwice, true, |history| {
         *zxid_of(history, 9) = *zxid_of(history, 8);
     }),
-    // An entry that nobody asked for.
+    // An entry that no client requested.
     (Promise::NothingIsDoneTwice, false, |history| {
         history.operations[8].outcome = Outcome::NotSent;
         history.operations[8].returned = None;
@@ -93,16 +94,16 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
     (Promise::MultiIsAtomic, false, |history| {
         *reply_of(history, 16) = reply_of(history, 7).clone();
     }),
-    // A write before what had been answered before it was asked for.
+    // A write ordered before a response that arrived before the write was sent.
     (Promise::WritesAreLinearizable, true, |history| {
         *zxid_of(history, 7) = *zxid_of(history, 16) + 1;
         history.operations[7].returned = Some(history.operations[7].invoked + 1);
     }),
-    // By answers alone: a version that cannot be.
+    // An impossible version, detectable from the responses alone.
     (Promise::WritesAreLinearizable, true, |history| {
         stat_of(history, 5).version = 1;
     }),
-    // What is read behind a sync is old.
+    // A stale read after a sync.
     (Promise::SyncIsABarrier, true, |history| {
         *zxid_of(history, 11) -= 1;
     }),
@@ -112,7 +113,7 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
     (Promise::WritesAnswerTruly, false, |history| {
         stat_of(history, 5).num_children += 1;
     }),
-    // Refused for another reason, and refused though nothing was wrong.
+    // A rejection with the wrong error, and a rejection of a valid write.
     (Promise::WritesAnswerTruly, false, |history| {
         refuse(history, 17, -101);
     }),
@@ -122,7 +123,7 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
     (Promise::ReadsShowTheirZxid, false, |history| {
         stat_of(history, 7).pzxid.0 += 1;
     }),
-    // Another zxid for a version that others were shown.
+    // A version reported with a different zxid than other clients saw.
     (Promise::ReadsShowTheirZxid, true, |history| {
         stat_of(history, 7).mzxid.0 -= 1;
     }),
@@ -135,7 +136,7 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
         *zxid_of(history, 21) += 1_000;
         *zxid_of(history, 22) += 1_000;
     }),
-    // Answered out of order, and passed over.
+    // Responses out of order, and a skipped response.
     (Promise::SessionOrder, true, |history| {
         let [first, second, ..] = &mut history.operations[..] else {
             panic!("too few operations");
@@ -152,7 +153,7 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
     (Promise::NumbersNeverRepeat, true, |history| {
         *reply_of(history, 9) = reply_of(history, 8).clone();
     }),
-    // An ephemeral that is gone too early, and one that stays.
+    // An ephemeral that disappears too early, and one that outlives its session.
     (Promise::EphemeralsLiveWithTheirSession, true, |history| {
         refuse(history, 12, -101);
     }),
@@ -171,11 +172,11 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
         let step = history.sessions[0].step.clone();
         tell(history, 0, step).connection = 77;
     }),
-    // Resumed without an entry.
+    // A resume without a log entry.
     (Promise::IdsAreUnique, false, |history| {
         tell(history, 1, RESUMED).connection = 77;
     }),
-    // A close that was answered, and then a ping.
+    // A successful ping after an acknowledged close.
     (Promise::EndedIsEnded, false, |history| {
         let mut ping = history.operations[18].clone();
         let last = history.operations[22].clone();
@@ -200,14 +201,14 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
         };
         history.guarded.extend([write(7, 10), write(5, 11)]);
     }),
-    // An event of each kind lost.
+    // Lost events: one, then all.
     (Promise::EventsComeFirst, false, |history| {
         history.events.remove(0);
     }),
     (Promise::EventsComeFirst, true, |history| {
         history.events.clear();
     }),
-    // Late, but not lost.
+    // An event that arrives late.
     (Promise::EventsComeFirst, false, |history| {
         let answer = &mut history.operations[6];
         let event = &mut history.events[0];
@@ -223,7 +224,7 @@ const SPOILERS: &[(Promise, bool, Spoiler)] = &[
         history.events[0].kind = EventKind::Deleted;
         history.events[0].path = "/elsewhere".into();
     }),
-    // Twice.
+    // A duplicate event.
     (Promise::NoFalseEvents, false, |history| {
         let mut again = history.events[0].clone();
         again.arrival = 1_000;
@@ -253,7 +254,7 @@ const RESUMED: SessionStep = SessionStep::Resumed {
     seen: 0,
 };
 
-/// One more record of the session that another one is about.
+/// Appends a copy of session record `other` with a different step.
 fn tell(history: &mut History, other: usize, step: SessionStep) -> &mut SessionRecord {
     let other = history.sessions[other].clone();
     history.sessions.push(SessionRecord { step, ..other });
@@ -293,14 +294,14 @@ fn one_client() -> (World, u32) {
     (world, one)
 }
 
-/// Each on a server of its own.
+/// Opens two clients on different servers.
 fn two_clients() -> (World, u32, u32) {
     let (mut world, one) = one_client();
     let two = world.open(2, 2);
     (world, one, two)
 }
 
-/// Promises that need a history of their own: the tests below.
+/// Guarantees that need a dedicated history, covered by the tests below.
 const ELSEWHERE: &[Promise] = &[
     Promise::NoEarlyExpiry,
     Promise::NoImmortals,
@@ -324,7 +325,7 @@ fn the_good_history_is_clean() {
 }
 
 #[test]
-fn every_spoilt_history_is_noticed() {
+fn every_corrupted_history_is_detected() {
     for (index, (promise, without_log, spoil)) in SPOILERS.iter().enumerate() {
         let mut history = good();
         spoil(&mut history);
@@ -345,7 +346,7 @@ fn every_spoilt_history_is_noticed() {
 }
 
 #[test]
-fn a_write_done_although_it_was_refused_is_noticed() {
+fn a_rejected_write_that_was_applied_is_detected() {
     let (mut world, one) = one_client();
     let at = world.ask(one, create("/a"));
     let mut history = world.finish();
@@ -354,7 +355,7 @@ fn a_write_done_although_it_was_refused_is_noticed() {
 }
 
 #[test]
-fn an_unanswered_write_may_be_done_or_not_but_once() {
+fn an_unanswered_write_is_applied_at_most_once() {
     for is_done in [true, false] {
         let (mut world, one) = one_client();
         world.ask(one, create("/a"));
@@ -364,7 +365,7 @@ fn an_unanswered_write_may_be_done_or_not_but_once() {
         let history = world.finish();
         assert_clean(&history);
         if is_done {
-            // The same entry again, as a retry would make it.
+            // Duplicate the entry, as a retry would.
             let mut twice = history;
             let log = twice.log.as_mut().unwrap();
             let is_it = |entry: &LogEntry| match &entry.command {
@@ -385,7 +386,7 @@ fn an_unanswered_write_may_be_done_or_not_but_once() {
 }
 
 #[test]
-fn a_later_write_done_without_an_earlier_one_is_noticed() {
+fn a_write_applied_after_a_skipped_write_is_detected() {
     let mut world = World::new();
     world.now += 2 * ROOM_NOTICED_IN;
     let one = world.open(1, 1);
@@ -395,7 +396,7 @@ fn a_later_write_done_without_an_earlier_one_is_noticed() {
     world.resume(one, 2).unwrap();
     let mut history = world.finish();
     assert_broken(&history, Promise::SessionOrder);
-    // The server may have refused the earlier one, and then had room again.
+    // The server may have rejected the earlier write on a full disk, and then regained space.
     let sent = history.operations[1].invoked;
     let full = |server, to| fault(Fault::DISK_FULL, server, 0, Some(to));
     let too_early = sent - ROOM_NOTICED_IN - 1;
@@ -408,7 +409,7 @@ fn a_later_write_done_without_an_earlier_one_is_noticed() {
 }
 
 #[test]
-fn an_extended_write_without_an_answer_may_have_been_refused_before_one_that_was_done() {
+fn an_unanswered_extended_write_may_be_skipped() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     let inherited = Request::SetAcl {
@@ -423,7 +424,7 @@ fn an_extended_write_without_an_answer_may_have_been_refused_before_one_that_was
 }
 
 #[test]
-fn the_same_request_on_two_connections_is_one_entry_of_the_connection_that_proposed_it() {
+fn identical_requests_are_matched_to_entries_by_connection() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     world.ask_in_vain(one, set("/a", "again"), false);
@@ -434,7 +435,7 @@ fn the_same_request_on_two_connections_is_one_entry_of_the_connection_that_propo
 }
 
 #[test]
-fn without_a_log_the_data_of_numbered_znodes_tell_whose_they_are() {
+fn without_a_log_sequential_znodes_are_matched_to_creates_by_data() {
     let numbered = |data| create_with("/q/n-", CreateKind::PersistentSequential, data);
     let in_the_end = |are_done: [bool; 2]| {
         let (mut world, one) = one_client();
@@ -451,7 +452,7 @@ fn without_a_log_the_data_of_numbered_znodes_tell_whose_they_are() {
     assert_clean(&in_the_end([false, false]));
     assert_broken(&in_the_end([false, true]), Promise::SessionOrder);
     let path = |number: u32| format!("/q/n-{number:010}").into();
-    // Once more, and what nobody sent.
+    // A duplicate create, and one that no client sent.
     for data in ["second", "ghost"] {
         let mut history = in_the_end([true, true]);
         for tree in &mut history.trees {
@@ -461,7 +462,7 @@ fn without_a_log_the_data_of_numbered_znodes_tell_whose_they_are() {
         }
         assert_broken(&history, Promise::NothingIsDoneTwice);
     }
-    // What was refused.
+    // A rejected create that was applied.
     let mut history = in_the_end([true, true]);
     let zxid = 100;
     history.operations[3].outcome = Outcome::Refused { zxid, code: -4 };
@@ -469,7 +470,7 @@ fn without_a_log_the_data_of_numbered_znodes_tell_whose_they_are() {
 }
 
 #[test]
-fn without_a_log_an_ephemeral_of_a_living_session_that_is_gone_is_noticed() {
+fn without_a_log_a_missing_ephemeral_of_a_live_session_is_detected() {
     let (mut world, one) = one_client();
     world.ask(one, create_kind("/mine", CreateKind::Ephemeral));
     world.ask(one, Request::Ping);
@@ -480,7 +481,7 @@ fn without_a_log_an_ephemeral_of_a_living_session_that_is_gone_is_noticed() {
         tree.znodes.remove("/mine");
     }
     assert_broken(&gone, Promise::EphemeralsLiveWithTheirSession);
-    // Nobody's, by the way.
+    // An ephemeral that its owner never requested.
     for tree in &mut history.trees {
         let mine = tree.znodes["/mine"].clone();
         tree.znodes.insert("/another".into(), mine);
@@ -489,7 +490,7 @@ fn without_a_log_an_ephemeral_of_a_living_session_that_is_gone_is_noticed() {
 }
 
 #[test]
-fn a_session_may_end_between_two_looks_at_the_tree_or_after_both() {
+fn a_session_may_end_between_or_after_the_final_tree_reads() {
     let before = |expires: bool| {
         let (mut world, one) = one_client();
         world.ask(one, create_kind("/mine", CreateKind::Ephemeral));
@@ -499,11 +500,11 @@ fn a_session_may_end_between_two_looks_at_the_tree_or_after_both() {
         world.finish()
     };
     let (alive, over) = (before(false), before(true));
-    // The log goes on to the end; the first server, or all, were looked at before it.
+    // The log includes the expiry, but the first tree, or all trees, were read before it.
     for early in [1, 3] {
         let mut history = over.clone();
         history.trees[..early].clone_from_slice(&alive.trees[..early]);
-        // Only what was read while nothing changed can be from before the end.
+        // Only a tree that did not change while it was read can predate the expiry.
         for tree in &mut history.trees {
             tree.exact = true;
         }
@@ -512,7 +513,7 @@ fn a_session_may_end_between_two_looks_at_the_tree_or_after_both() {
 }
 
 #[test]
-fn an_old_read_on_another_server_is_no_fault_but_going_back_is() {
+fn stale_reads_are_allowed_but_must_be_monotonic_per_session() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     let two = world.open(2, 2);
@@ -520,7 +521,7 @@ fn an_old_read_on_another_server_is_no_fault_but_going_back_is() {
     let old = world.ask(two, get("/a"));
     let mut history = world.finish();
     assert_clean(&history);
-    // The same old state, for a session that had seen the new one.
+    // The same stale read, on a session that has seen the new state.
     let seen = history.operations[old].clone();
     let mut moved = history.operations[1].clone();
     moved.sequence += 1;
@@ -532,7 +533,7 @@ fn an_old_read_on_another_server_is_no_fault_but_going_back_is() {
 }
 
 #[test]
-fn a_session_that_expires_within_its_timeout_is_noticed() {
+fn expiry_within_the_session_timeout_is_detected() {
     let expired_after = |silence: u64| {
         let (mut world, one, two) = two_clients();
         world.ask(one, create_kind("/mine", CreateKind::Ephemeral));
@@ -547,7 +548,7 @@ fn a_session_that_expires_within_its_timeout_is_noticed() {
     assert_broken(&expired_after(3_000 * STEP), Promise::NoEarlyExpiry);
     let history = without_log(expired_after(3_000 * STEP));
     assert_broken(&history, Promise::NoEarlyExpiry);
-    // A client that is refused while its session lives.
+    // A resume that is rejected while the session is alive.
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     let mut history = world.finish();
@@ -558,7 +559,7 @@ fn a_session_that_expires_within_its_timeout_is_noticed() {
 }
 
 #[test]
-fn a_session_that_expires_though_it_reads_is_noticed_if_all_was_well() {
+fn expiry_after_a_recent_read_is_detected_in_the_absence_of_faults() {
     let read_after = |silence: u64, from: Option<u64>| {
         let (mut world, one, two) = two_clients();
         let begun = world.now;
@@ -573,9 +574,9 @@ fn a_session_that_expires_though_it_reads_is_noticed_if_all_was_well() {
         history
     };
     assert_broken(&read_after(3_500 * STEP, None), Promise::NoEarlyExpiry);
-    // The leader hears of it too late.
+    // The leader learns of the read too late.
     assert_clean(&read_after(3_950 * STEP, None));
-    // Or perhaps not at all.
+    // During a partition, the leader may never learn of the read.
     assert_clean(&read_after(3_500 * STEP, Some(3_490 * STEP)));
     assert_broken(
         &read_after(3_500 * STEP, Some(1_000 * STEP)),
@@ -584,7 +585,7 @@ fn a_session_that_expires_though_it_reads_is_noticed_if_all_was_well() {
 }
 
 #[test]
-fn a_session_that_lives_for_ever_is_noticed() {
+fn a_session_that_never_expires_is_detected() {
     let abandoned = |expires: bool, quiet: u64| {
         let (mut world, one, two) = two_clients();
         world.ask(one, create_kind("/mine", CreateKind::Ephemeral));
@@ -601,15 +602,16 @@ fn a_session_that_lives_for_ever_is_noticed() {
     assert_broken(&abandoned(false, 5_000 * STEP), Promise::NoImmortals);
     let history = without_log(abandoned(false, 5_000 * STEP));
     assert_broken(&history, Promise::NoImmortals);
-    // Nobody is blamed while a fault is on.
+    // No violation is reported while a fault is active.
     let mut disturbed = abandoned(false, 5_000 * STEP);
     disturbed.faults.push(fault("partition", 1, 0, None));
     assert_clean(&disturbed);
 }
 
 #[test]
-fn who_is_turned_away_for_want_of_a_majority_until_a_moment_ago_was_not_lost_for_nothing() {
-    // Server 2 is down until then, server 3 from 1,050 to 2,000, and a client of server 1 is lost.
+fn a_disconnect_shortly_after_quorum_loss_is_allowed() {
+    // Server 2 is down until `second_until` and server 3 from 1,050 to 2,000. A client of server 1
+    // then loses its connection.
     let lost_at_2_050 = |second_until: u64| {
         let (mut world, one) = one_client();
         world.ask(one, create("/a"));
@@ -625,7 +627,7 @@ fn who_is_turned_away_for_want_of_a_majority_until_a_moment_ago_was_not_lost_for
 }
 
 #[test]
-fn an_event_that_never_comes_is_noticed_by_the_next_one() {
+fn a_lost_event_is_detected_when_the_next_one_arrives() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     world.ask(one, add_watch("/a", true));
@@ -639,7 +641,7 @@ fn an_event_that_never_comes_is_noticed_by_the_next_one() {
 }
 
 #[test]
-fn a_watch_that_was_removed_although_it_was_there_is_told_of() {
+fn rejected_removal_of_an_existing_watch_is_detected() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     world.ask(one, watch("/a"));
@@ -655,7 +657,7 @@ fn a_watch_that_was_removed_although_it_was_there_is_told_of() {
 }
 
 #[test]
-fn an_event_for_somebody_who_may_not_read_is_noticed() {
+fn an_event_sent_without_read_permission_is_detected() {
     let (mut world, one) = one_client();
     let two = world.open(2, 1);
     let path = "/secret".into();
@@ -688,7 +690,7 @@ fn an_event_for_somebody_who_may_not_read_is_noticed() {
 }
 
 #[test]
-fn a_watch_that_is_set_again_makes_up_for_what_happened() {
+fn a_restored_watch_must_report_missed_changes() {
     let (mut world, one, two) = two_clients();
     world.ask(one, create("/a"));
     world.ask(one, watch("/a"));
@@ -721,7 +723,7 @@ fn a_watch_that_is_set_again_makes_up_for_what_happened() {
 }
 
 #[test]
-fn a_session_resumed_after_its_end_is_noticed() {
+fn resuming_an_ended_session_is_detected() {
     let (mut world, one, two) = two_clients();
     world.ask(one, Request::CloseSession);
     world.ask(two, sync());
@@ -733,7 +735,7 @@ fn a_session_resumed_after_its_end_is_noticed() {
 }
 
 #[test]
-fn a_log_that_cannot_be_read_is_no_pass() {
+fn a_log_with_an_unknown_command_is_undecided() {
     let mut history = good();
     history.log.as_mut().unwrap().entries[3].command = LogCommand::Unknown {
         what: "new".to_owned(),
@@ -744,14 +746,14 @@ fn a_log_that_cannot_be_read_is_no_pass() {
 }
 
 #[test]
-fn a_log_that_begins_too_late_is_no_pass() {
+fn a_log_without_its_first_entry_is_undecided() {
     let mut history = good();
     history.log.as_mut().unwrap().entries.remove(0);
     assert!(!check(&history).undecided.is_empty());
 }
 
 #[test]
-fn what_was_not_recorded_is_no_fault_of_the_recorded() {
+fn writes_by_unrecorded_clients_cause_no_violation() {
     let (mut world, one, two) = two_clients();
     world.ask(one, create("/a"));
     world.ask(two, create("/theirs"));
@@ -772,7 +774,7 @@ fn what_was_not_recorded_is_no_fault_of_the_recorded() {
 }
 
 #[test]
-fn a_number_that_nobody_was_told_makes_a_znode_all_the_same() {
+fn an_unanswered_sequential_create_may_be_visible() {
     let (mut world, one, two) = two_clients();
     world.ask(one, create("/q"));
     let numbered = create_kind("/q/n-", CreateKind::PersistentSequential);
@@ -785,7 +787,7 @@ fn a_number_that_nobody_was_told_makes_a_znode_all_the_same() {
 }
 
 #[test]
-fn a_delete_refused_for_its_children_is_no_fault_although_nothing_else_ties_them() {
+fn a_delete_rejected_as_not_empty_is_checked_with_its_children() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     world.ask(one, create("/a/x"));
@@ -798,13 +800,13 @@ fn a_delete_refused_for_its_children_is_no_fault_although_nothing_else_ties_them
 }
 
 #[test]
-fn a_refusal_that_never_got_to_the_log_is_no_fault() {
+fn a_rejection_without_a_log_entry_is_allowed() {
     let (mut world, one) = one_client();
     world.ask(one, create("/a"));
     let at = world.ask(one, set("/a", "1"));
     world.ask(one, Request::Ping);
     let mut history = world.finish();
-    // A server that is read-only by now: the zxid is that of the last write, which was just like it.
+    // The server has become read-only: the rejection carries the zxid of the last, identical write.
     let done = history.operations[at].clone();
     let zxid = done.outcome.zxid().unwrap();
     history.operations[at + 1].request = done.request;
@@ -813,7 +815,7 @@ fn a_refusal_that_never_got_to_the_log_is_no_fault() {
 }
 
 #[test]
-fn violations_are_counted_and_only_a_few_are_told() {
+fn all_violations_are_counted_but_only_a_few_are_described() {
     let mut history = good();
     for digest in &mut history.digests {
         digest.digest ^= digest.server;

@@ -1,4 +1,4 @@
-//! An ensemble in one variable: the server's state and watches, without network and disk.
+//! An in-memory ensemble that uses the server's state machine and watches, without network or disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,13 +44,13 @@ struct Server {
 }
 
 pub(super) struct World {
-    /// All that are committed; the first has zxid 1.
+    /// All committed commands; the first has zxid 1.
     commands: Vec<Command>,
     servers: BTreeMap<u64, Server>,
     pub(super) history: History,
     lines: BTreeMap<u32, Line>,
     pub(super) now: u64,
-    /// How far before and after its effect an operation begins and ends at the most.
+    /// The maximum time by which an operation starts before its effect, and ends after it.
     pub(super) spread: (u64, u64),
 }
 
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// Commits a command and applies it on a server; the others are behind.
+    /// Commits a command and applies it on one server. The other servers lag behind.
     fn commit(&mut self, server: u64, origin: Origin, action: Action) -> (i64, Answer) {
         let command = Command {
             time_ms: (self.now / STEP).cast_signed(),
@@ -95,7 +95,7 @@ impl World {
         (zxid, self.catch_up(server).unwrap())
     }
 
-    /// Lets a server apply all that is committed. Returns its last answer.
+    /// Applies all committed commands on a server. Returns the result of the last one.
     pub(super) fn catch_up(&mut self, number: u64) -> Option<Answer> {
         let server = self.servers.get_mut(&number).unwrap();
         let mut last = None;
@@ -126,7 +126,7 @@ impl World {
         last
     }
 
-    /// A client connects, for a new session or with one that has seen so much.
+    /// Performs a handshake that opens a session, or resumes `session` with its last-seen zxid.
     fn greet(
         &mut self,
         client: u32,
@@ -189,12 +189,12 @@ impl World {
         Some(number)
     }
 
-    /// A new session.
+    /// Opens a session and returns its connection number.
     pub(super) fn open(&mut self, client: u32, server: u64) -> u32 {
         self.greet(client, server, None).unwrap()
     }
 
-    /// The client goes to another server with its session, if that lives.
+    /// Resumes the session on `server`. Returns `None` if the session has ended.
     pub(super) fn resume(&mut self, connection: u32, server: u64) -> Option<u32> {
         let line = &self.lines[&connection];
         let (client, session, seen) = (line.client, line.session, line.seen);
@@ -203,7 +203,7 @@ impl World {
         self.greet(client, server, Some((session, seen)))
     }
 
-    /// The leader finds the session silent.
+    /// Expires the connection's session, as the leader does after a timeout.
     pub(super) fn expire(&mut self, connection: u32) {
         let session = self.lines[&connection].session;
         let known = self
@@ -223,13 +223,13 @@ impl World {
         self.lines[&connection].seen
     }
 
-    /// Asks, is answered, and says where in the history that is.
+    /// Performs a request and returns its index in the history.
     pub(super) fn ask(&mut self, connection: u32, request: Request) -> usize {
         let outcome = self.serve(connection, &request);
         self.record(connection, request, outcome)
     }
 
-    /// Asks, and the connection ends before the answer: it was done or not.
+    /// Records a request whose connection ends before the response. It is applied if `is_done`.
     pub(super) fn ask_in_vain(&mut self, connection: u32, request: Request, is_done: bool) {
         if is_done {
             self.serve(connection, &request);
@@ -356,7 +356,7 @@ impl World {
 }
 
 impl Line {
-    /// An event that the client is told of, if it may read what has that ACL.
+    /// Returns the event to deliver, or `None` if `acl` does not let the client read.
     fn event(
         &mut self,
         connection: u32,
