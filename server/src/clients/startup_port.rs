@@ -1,9 +1,9 @@
-//! The client port of a server that starts: four-letter words are answered, sessions are not opened.
+//! The client port during startup: it responds to four-letter words but opens no sessions.
 //!
-//! A start may take long: a long log is read, or the others of a new ensemble are not there yet, and
-//! may wait for this one's `ruok` before they are started. Whoever has not said yet what it wants
-//! when the server is ready is handed over with the sockets, and notices nothing. A connect request
-//! ends its connection, as in ZooKeeper: the client tries elsewhere, or again.
+//! Startup can be slow: the log may be long, or the peers of a new ensemble may not be running yet,
+//! and their launch may wait for this server's `ruok`. Connections that have not sent a complete
+//! request when the server becomes ready are transparently handed over with the sockets. A connect
+//! request closes its connection, as in ZooKeeper, and the client retries here or elsewhere.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,10 +27,10 @@ use crate::serving::node::TRACE_MASK_DEFAULT;
 use crate::serving::slots::{ConnectionSlot, ConnectionSlots};
 use crate::system::tasks::{self, on_this_host};
 
-/// Room for what a client says first.
+/// Buffer space to reserve for each read of a client's first message.
 const READ_BYTES: usize = 256;
 
-/// The task that answers. Dropping this ends it, and with it the sockets.
+/// A handle to the responder task. Dropping it stops the task and closes the sockets.
 pub(crate) struct StartupPort {
     task: Option<JoinHandle<Handover>>,
     stop: CancellationToken,
@@ -43,12 +43,12 @@ impl fmt::Debug for StartupPort {
     }
 }
 
-/// What the real client port goes on with.
+/// The state that the regular client port takes over.
 pub(crate) struct Handover {
     pub(super) sockets: ClientSockets,
-    /// Who has not said yet what it wants.
+    /// Connections that have not sent a complete first message yet.
     pub(super) undecided: Vec<NewConnection>,
-    /// Answers that are still being sent.
+    /// Responses that are still being sent.
     pub(super) answers: TaskTracker,
     pub(super) trace_mask: i64,
 }
@@ -59,12 +59,12 @@ impl fmt::Debug for Handover {
     }
 }
 
-/// What becomes of a new connection.
+/// The outcome of a new connection.
 enum Decision {
-    /// The server is ready first.
+    /// The server became ready before the first message arrived.
     Stays(NewConnection),
     Answered(NewConnection, String),
-    /// It has gone, or wants what there is not yet.
+    /// The client disconnected, timed out, sent invalid data, or requested a session.
     Leaves,
 }
 
@@ -72,7 +72,7 @@ impl StartupPort {
     /// Starts to answer four-letter words on `sockets`.
     pub(crate) fn new(sockets: ClientSockets, config: &Config) -> Self {
         let stop = CancellationToken::new();
-        // Nobody gets a session here, so nobody has to prove anything.
+        // No sessions are opened here, so no authentication settings are needed.
         let settings = ConnectionSettings::new(config, Arc::default());
         let responder = Responder {
             words: config.four_letter_words.clone(),
@@ -89,15 +89,15 @@ impl StartupPort {
         }
     }
 
-    /// Ends the task, which from now on decides about nobody; resolves to what it has. Whoever
-    /// connects meanwhile waits in the sockets' queues. `None` if that was done before.
+    /// Stops the task and resolves to its state, or to `None` if it was already handed over.
+    /// Clients that connect in the meantime wait in the listen backlog.
     pub(crate) fn hand_over(&mut self) -> impl Future<Output = Option<Handover>> + Send + use<> {
         self.stop.cancel();
         let task = self.task.take();
         async move { task?.await.ok() }
     }
 
-    /// Closes the port, for a start that has failed: the next may want the same one.
+    /// Closes the port after a failed startup, so that the next attempt can bind it.
     pub(crate) async fn close(&mut self) {
         if let Some(handover) = self.hand_over().await {
             drop((handover.sockets, handover.undecided));
@@ -192,7 +192,7 @@ impl Responder {
     }
 }
 
-/// Sends an answer, which fits what the system takes at once, and lets it arrive.
+/// Sends a response, which fits in the socket buffer, and lingers so that the client receives it.
 async fn send(connection: NewConnection, answer: String, _slot: ConnectionSlot) {
     let NewConnection {
         mut reader,

@@ -1,7 +1,7 @@
 //! Errors and warnings about a configuration.
 //!
-//! Each text is one line: the place (`zoo.cfg:7: tickTime`, `--tick-ms`), the problem, and what to
-//! do. No text contains a secret: a value is only quoted where it cannot be one.
+//! Each message is one line: the location (`zoo.cfg:7: tickTime`, `--tick-ms`), the problem, and
+//! the remedy. Messages never contain secrets: a value is quoted only if it cannot be one.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The origin of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Nothing has set it.
+    /// The key was not set.
     Default { key: &'static str },
     /// A line of a properties file, counted from 1.
     Line {
@@ -45,7 +45,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// Why the server does not start. All of these have the exit code of a configuration error.
+/// An error that prevents startup. All variants use the exit code for configuration errors.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("{}: cannot be read ({}): check the path and permissions",
@@ -108,7 +108,7 @@ pub enum ConfigError {
     MyId { path: PathBuf, reason: String },
 }
 
-/// A setting without effect, or with another one than it asks for.
+/// A warning about a setting that has no effect, or not the intended one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigWarning {
     pub place: Place,
@@ -119,11 +119,11 @@ pub struct ConfigWarning {
 pub enum Note {
     /// The key is neither ZooKeeper's nor ours.
     UnknownKey,
-    /// The same, but it looks like one that exists.
+    /// The key is unknown but resembles a known key.
     MisspeltKey { meant: &'static str },
-    /// A key of ZooKeeper's that has no effect here, and the reason.
+    /// A ZooKeeper key that has no effect here, with the reason.
     NoEffect(&'static str),
-    /// A later line sets the key again, and counts.
+    /// A later line sets the key again and takes precedence.
     Duplicate { later_line: usize },
     /// The value was out of bounds and was corrected, as in ZooKeeper.
     Adjusted { to: u64, why: &'static str },
@@ -169,7 +169,7 @@ fn one_line(text: impl fmt::Display) -> String {
     line
 }
 
-/// Text from a file for one line of a message: escaped, and cut to a readable length.
+/// Escapes and truncates text from a file for use in a one-line message.
 pub(super) fn quotable(text: &str) -> String {
     const CHARS_MAX: usize = 80;
     let mut quoted: String = text

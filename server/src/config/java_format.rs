@@ -1,7 +1,7 @@
 //! The format of Java's `Properties`: continued lines, escapes, and three separators between key
 //! and value.
 //!
-//! It is read like `java.util.Properties.load` does, but from text and not from Latin-1.
+//! Parsing follows `java.util.Properties.load`, but the input is Unicode text instead of Latin-1.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -17,7 +17,7 @@ pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
     pub(super) value: String,
-    /// There was a backslash before a letter, as in `C:\data`. It is an escape, and gone.
+    /// Whether an escape consumed a backslash before a letter, as in `C:\data`.
     pub(super) lost_backslash: bool,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct BadEscape {
 /// All properties in order, including duplicates.
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, BadEscape> {
     let joined = join_lines(text).into_iter();
-    // A line with only a backslash is no property.
+    // A line with only a backslash is not a property.
     let filled = joined.filter(|(_, text)| !text.is_empty());
     filled.map(|(line, text)| property(line, &text)).collect()
 }
@@ -98,7 +98,7 @@ fn unescape(text: &str) -> Option<String> {
     Some(plain)
 }
 
-/// The character of a `\u` escape. Java writes characters beyond 65535 as two of them.
+/// Decodes a `\u` escape. Java writes characters above U+FFFF as a surrogate pair of two escapes.
 fn by_number(chars: &mut Peekable<Chars<'_>>) -> Option<char> {
     let first = number(chars)?;
     if let Some(c) = char::from_u32(first.into()) {
@@ -117,7 +117,8 @@ fn number(chars: &mut Peekable<Chars<'_>>) -> Option<u16> {
     u16::from_str_radix(&digits, 16).ok().filter(|_| is_number)
 }
 
-/// Except for `\u`, which writes a character by its number, and is an error otherwise.
+/// Returns true if a backslash precedes a letter or digit. `\u` is exempt, because it is either a
+/// valid Unicode escape or an error.
 fn escapes_a_letter(text: &str) -> bool {
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_go_on_after_an_odd_number_of_backslashes() {
+    fn lines_continue_after_an_odd_number_of_backslashes() {
         check("a=b\\\n   c", "a", "bc");
         check("a=b\\\r\n\t#c\\", "a", "b#c");
         assert_eq!(pairs("\\\n\\"), []);
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn characters_can_be_written_by_their_numbers() {
+    fn unicode_escapes_are_decoded_and_validated() {
         check(r"a=\u00e4\ud83d\ude00\t", "a", "ä😀\t");
         for bad in [r"\u12", r"\u+123", r"\ud83d", r"\ud83dx\ude00", r"\u12g4"] {
             let text = format!("x=y\na={bad}");
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backslash_before_a_letter_is_noticed() {
+    fn backslash_before_a_letter_is_flagged() {
         let lost = |text| parse(text).expect("no bad escape")[0].lost_backslash;
         assert!(lost(r"dataDir=C:\data"));
         assert!(!lost(r"dataDir=C\:\\data\u0041"));

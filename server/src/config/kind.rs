@@ -1,4 +1,4 @@
-//! What a key takes, and what its value becomes.
+//! The value types of configuration keys, and their validation.
 
 use super::error::{ConfigError, Note};
 use super::keys::Key;
@@ -9,38 +9,39 @@ pub(super) const I32_MIN: i64 = i32::MIN as i64;
 pub(super) const I32_MAX: i64 = i32::MAX as i64;
 pub(super) const BYTES_MAX: i64 = 1 << 50;
 
-/// What a key takes.
+/// The type of value that a key accepts.
 pub(super) enum Kind {
-    /// A whole number, from one to the other.
+    /// An integer in the inclusive range `(min, max)`.
     Number(i64, i64),
-    /// The same, and less than the third is taken as that, as in ZooKeeper, for this reason.
+    /// `(min, max, floor, reason)`: like `Number`, but a value below the floor is raised to it with
+    /// a warning, as in ZooKeeper.
     AtLeast(i64, i64, i64, &'static str),
-    /// This word alone, and what is said of others.
+    /// The only accepted word, and the error message for any other.
     Only(&'static str, &'static str),
     /// `true` or `false`.
     Switch,
-    /// The same, and `true` has no effect.
+    /// A boolean for which `true` has no effect.
     Idle,
-    /// The same, and `true` is refused: what is not supported, and what to do instead.
+    /// A boolean for which `true` is rejected. Holds the unsupported feature and the remedy.
     Off(&'static str, &'static str),
-    /// Whatever it says is refused, with the same two texts.
+    /// Every value is rejected. Holds the unsupported feature and the remedy.
     Refused(&'static str, &'static str),
     Host,
     Text,
-    /// Text with all its quotes and signs.
+    /// Verbatim text, including quotes and comment characters.
     Password,
     Path,
-    /// A path, or nothing, as if the line was not there.
+    /// A path. An empty value is equivalent to an absent line.
     File,
-    /// One of the ensemble's servers.
+    /// A member of the ensemble.
     Member,
-    /// What the function takes.
+    /// A value that the given function validates.
     Of(fn(&Entry) -> Checked),
-    /// Anything, as it has no effect.
+    /// Any value is accepted, because the key has no effect.
     Ignored,
 }
 
-/// A value that can be used.
+/// A validated value.
 #[derive(Clone)]
 pub(super) enum Value {
     Number(i64),
@@ -64,10 +65,10 @@ impl Value {
     }
 }
 
-/// A value, and what there is to say about it.
+/// The result of validation: a value and an optional warning.
 pub(super) type Checked = Result<(Value, Option<Note>), ConfigError>;
 
-/// A value without effect, and why.
+/// Accepts a value with a warning that explains why it has no effect.
 pub(super) fn idle(why: &'static str) -> Checked {
     Ok((Value::Is(true), Some(Note::NoEffect(why))))
 }

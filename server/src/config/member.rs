@@ -30,7 +30,7 @@ impl Role {
     }
 }
 
-/// An address for other servers.
+/// The address at which peers reach a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
     pub host: String,
@@ -63,8 +63,9 @@ const FORM: &str = "expected host:quorumPort:electionPort[:role][;[clientHost:]c
                     zk1.example.com:2888:3888;2181";
 
 impl Member {
-    /// Parses a line of the configuration, which may end in `;[host:]secureClientPort` as in ZooKeeper 3.10. That address is
-    /// not part of the membership, because earlier releases could not read it.
+    /// Parses a line of the configuration, which may end in `;[host:]secureClientPort` as in
+    /// ZooKeeper 3.10. The secure address is not part of the membership, because earlier releases
+    /// could not read it.
     pub(super) fn parse_configured(
         id: u8,
         text: &str,
@@ -84,7 +85,7 @@ impl Member {
 
     pub fn parse(id: u8, text: &str) -> Result<Self, String> {
         let (peers, client) = match text.split_once(';') {
-            // ZooKeeper 3.10 has a second one there.
+            // ZooKeeper 3.10 allows a second client address, for TLS.
             Some((_, client)) if client.contains(';') => {
                 return Err("a TLS client port cannot be set by reconfig: remove it, and set secureClientPort on \
                      that server"
@@ -151,7 +152,7 @@ impl ClientAddress {
         }
         let (host, rest) = split_host(text)?;
         Ok(Self {
-            // Written like a line with only a port, as both mean the same.
+            // Normalize `0.0.0.0` to no host, because both mean every address.
             host: Some(host).filter(|host| host != EVERY_ADDRESS),
             port: port(rest.ok_or(FORM)?)?,
         })
@@ -176,8 +177,8 @@ fn split_host(text: &str) -> Result<(String, Option<&str>), String> {
         },
     };
     let host = host.trim();
-    // A comma separates members in a reconfig, and no host name has these characters: the line
-    // could not be sent back.
+    // No host name contains these characters. A comma also separates members in a reconfig, so a
+    // client could not send such a line back.
     let is_foreign = |c: char| c.is_whitespace() || c.is_control() || matches!(c, ',' | '=');
     if host.is_empty() || host.chars().any(is_foreign) {
         return Err(FORM.to_owned());
@@ -192,7 +193,7 @@ fn port(text: &str) -> Result<u16, String> {
     }
 }
 
-/// As ZooKeeper writes it in `/zookeeper/config` and in the answer to `conf`.
+/// Uses ZooKeeper's format for `/zookeeper/config` and the response to `conf`.
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = match self.role {

@@ -1,10 +1,10 @@
 //! The configuration of one server.
 //!
-//! [`FullConfig::load`] combines, in rising precedence: defaults, ZooKeeper's `zoo.cfg`, environment
-//! variables, flags. The last two arrive as [`Override`]s in that order, with the same keys as in
-//! the file, so each value is checked in one place. Units are part of the names. Unknown keys give
-//! a [`ConfigWarning`], and a bad value is a [`ConfigError`] with its place. Nothing here opens a
-//! socket or creates a file.
+//! [`FullConfig::load`] combines, in increasing precedence: defaults, ZooKeeper's `zoo.cfg`,
+//! environment variables and flags. The last two arrive as [`Override`]s in that order, with the
+//! same keys as in the file, so each value is validated in one place. Names include their units. An
+//! unknown key produces a [`ConfigWarning`], and an invalid value a [`ConfigError`] with its
+//! location. This module opens no sockets and creates no files.
 //!
 //! Source of keys, defaults and checks: ZooKeeper's administrator's guide, "Configuration
 //! Parameters". Differences are noted at the fields.
@@ -89,7 +89,7 @@ impl Override {
     pub const IMAGE_ADDRESS: &str = "the image's address";
 }
 
-/// Without the value, which may be a secret.
+/// Omits the value, which may be a secret.
 impl std::fmt::Debug for Override {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Override")

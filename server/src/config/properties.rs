@@ -1,7 +1,7 @@
 //! Reads a Java properties file into entries with line numbers.
 //!
-//! [`java_format`] splits and unescapes it. This module adds the encoding, a limit on the size, and
-//! keys and values without outer blanks, as in ZooKeeper. It gives no key a meaning.
+//! [`java_format`] splits and unescapes the text. This module decodes the file, limits its size,
+//! and trims whitespace from keys and values, as ZooKeeper does. It does not interpret keys.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -15,14 +15,14 @@ use super::java_format::{self, BadEscape};
 /// Far more than any `zoo.cfg`: a hundred server lines take some 10 KiB.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// One `key=value`, without outer blanks.
+/// One `key=value`, with surrounding whitespace trimmed.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) place: Place,
     pub(super) line: usize,
     pub(super) key: String,
     pub(super) value: String,
-    /// There was a backslash before a letter, as in `C:\data`. It is an escape, and gone.
+    /// Whether an escape consumed a backslash before a letter, as in `C:\data`.
     pub(super) lost_backslash: bool,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn malformed(path: &Path, line: usize, reason: impl Into<String>) -> 
     }
 }
 
-/// A file that people write, whole.
+/// Reads and decodes a whole text file of at most `FILE_BYTES_MAX` bytes.
 pub(super) fn read_text(path: &Path) -> Result<String, ConfigError> {
     let unreadable = |source| ConfigError::Unreadable {
         path: path.to_owned(),
@@ -95,8 +95,8 @@ pub(super) fn read_text(path: &Path) -> Result<String, ConfigError> {
     encoding::decode(&bytes).map_err(|EncodingError { line, reason }| malformed(path, line, reason))
 }
 
-/// Mentions a file with `.txt` after its name, if there is one: Notepad adds that, and Windows does
-/// not show it.
+/// Adds a hint to the error if the path exists with `.txt` appended. Notepad adds that extension,
+/// and Windows hides it.
 fn with_txt(path: &Path, error: io::Error) -> io::Error {
     let mut name = path.as_os_str().to_owned();
     name.push(".txt");
@@ -107,8 +107,8 @@ fn with_txt(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Removes outer blanks, and byte order marks, which joined files and text from web pages have in
-/// the middle.
+/// Trims whitespace, zero-width spaces and byte order marks. The latter two occur in the middle of
+/// concatenated files and of text copied from web pages.
 fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'))
 }

@@ -1,8 +1,8 @@
 //! Recognises misspelt keys.
 //!
-//! For ZooKeeper `datadir` is not `dataDir`, but an unknown key. It can only mean one thing, so it counts here,
-//! with a warning. Keys that give people more access to the data must be spelt correctly: ZooKeeper has ignored the
-//! misspelt line, and so kept them out.
+//! ZooKeeper treats `datadir` as an unknown key. It can only mean `dataDir`, so Quorate applies it
+//! with a warning. Keys that widen access to the data must be spelt correctly: ZooKeeper ignored
+//! the misspelt line, so applying it would grant access that was denied before.
 
 use std::sync::LazyLock;
 
@@ -21,7 +21,7 @@ const MEMBERSHIP: [&str; 3] = ["server.", "group.", "weight."];
 pub(super) enum KeyCorrection {
     /// Certain, as only the case of letters or quotes around the key differ.
     Certain(String),
-    /// Likely, but the line does not count: see the module's header.
+    /// Likely, but the line is not applied: see the module documentation.
     Likely(&'static str),
 }
 
@@ -30,17 +30,18 @@ pub(super) fn plain(key: &str) -> &str {
     key.strip_prefix("zookeeper.").unwrap_or(key)
 }
 
-/// Whether the key is about members.
+/// Whether the key is a `server.N`, `group.N` or `weight.N` key.
 pub(super) fn is_membership(key: &str) -> bool {
     MEMBERSHIP.iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// Whether the key has a meaning here as it is written.
+/// Whether the key, exactly as written, is known and not ignored.
 pub(super) fn is_known(key: &str) -> bool {
     find(plain(key)).is_some_and(|row| !matches!(row.kind, Kind::Ignored))
 }
 
-/// `None` for a correct key, and for one that resembles no known one.
+/// Returns the correction for a misspelt key, or `None` if the key is correct or resembles no known
+/// key.
 pub(super) fn meant(written: &str) -> Option<KeyCorrection> {
     if is_known(written) {
         return None;
@@ -118,7 +119,8 @@ pub(super) fn mentions(text: &str, key: &str) -> bool {
     })
 }
 
-/// Only the letters, so that `data_dir`, `data-dir` and `data.dir` equal `dataDir`.
+/// Lowercases a key and removes separators, so that `data_dir`, `data-dir` and `data.dir` equal
+/// `dataDir`.
 fn letters(key: &str) -> String {
     flat(key).replace('.', "")
 }
@@ -132,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shortcuts_agree_with_the_edit_distance() {
+    fn is_alike_agrees_with_the_edit_distance() {
         let mut words = vec![String::new()];
         for index in 0.. {
             let word = words[index].clone();

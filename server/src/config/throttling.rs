@@ -1,4 +1,4 @@
-//! How many may come at once, and who serves them: `connection_throttle_*`, `leaderServes` and their like.
+//! Admission settings: `connection_throttle_*` and `leaderServes`.
 
 use super::error::Note;
 use super::kind::{Checked, Value};
@@ -8,7 +8,7 @@ use super::raw::RawSettings;
 /// Limits on the rate of connections and requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottlingConfig {
-    /// `leaderServes`, default yes: whether the leader of several servers serves clients.
+    /// `leaderServes`, default yes: whether the leader of a multi-server ensemble serves clients.
     pub leader_serves: bool,
     /// `connection_throttle_*`; `None` with `connection_throttle_tokens=0`, the default.
     pub sessions: Option<SessionRate>,
@@ -17,14 +17,14 @@ pub struct ThrottlingConfig {
 /// How fast clients may open and resume sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionRate {
-    /// `connection_throttle_tokens`: so many at once, each of the weight 1.
+    /// `connection_throttle_tokens`: the capacity of the token bucket, in tokens of weight 1.
     pub tokens: u64,
-    /// `connection_throttle_fill_time`, milliseconds, and `connection_throttle_fill_count`: so many tokens more in
-    /// that time. Default: one in a millisecond.
+    /// `connection_throttle_fill_time`, in milliseconds: the bucket gains `fill_count` tokens
+    /// (`connection_throttle_fill_count`) per interval. Default: one per millisecond.
     pub fill_time_ms: u64,
     pub fill_count: u64,
-    /// `connection_throttle_freeze_time`, milliseconds, default none (-1): how often the share changes that is turned
-    /// away by chance.
+    /// `connection_throttle_freeze_time`, in milliseconds, default none (-1): the interval between
+    /// adjustments of the drop probability.
     pub freeze_time_ms: Option<u64>,
     /// `connection_throttle_drop_increase`, default 0.02, in millionths.
     pub drop_increase: u32,
@@ -32,15 +32,16 @@ pub struct SessionRate {
     pub drop_decrease: u32,
     /// `connection_throttle_decrease_ratio`, default 0, in millionths of the tokens.
     pub decrease_ratio: u32,
-    /// What a new session takes, and what a session takes that goes on. Both 1 unless
-    /// `connection_throttle_weight_enabled`.
+    /// The tokens that a new session costs; `resumed_weight` is the cost of a resumed one. Both are
+    /// 1 unless `connection_throttle_weight_enabled` is set.
     pub new_weight: u64,
     pub resumed_weight: u64,
 }
 
 impl ThrottlingConfig {
     pub(super) fn new(set: &RawSettings) -> Self {
-        // As in ZooKeeper, none weighs less than a local session, though there are no such sessions here.
+        // As in ZooKeeper, the local session weight is a lower bound, although Quorate has no local
+        // sessions.
         let local: u64 = set.number("connection_throttle_local_session_weight");
         let weight = |key| match set.is("connection_throttle_weight_enabled") {
             true => local.max(set.number(key)),
@@ -50,7 +51,7 @@ impl ThrottlingConfig {
         let sessions = set
             .bound("connection_throttle_tokens")
             .map(|tokens| SessionRate {
-                // The numbers in the file are those of new sessions.
+                // The configured numbers are in units of new sessions.
                 tokens: tokens * new_weight,
                 fill_time_ms: set.number("connection_throttle_fill_time"),
                 fill_count: set.number::<u64>("connection_throttle_fill_count") * new_weight,
@@ -69,7 +70,7 @@ impl ThrottlingConfig {
     }
 }
 
-/// To ZooKeeper all but one word means yes.
+/// Parses `leaderServes`. As in ZooKeeper, every value except `no` means yes.
 pub(super) fn leader_serves(entry: &Entry) -> Checked {
     let advice =
         "interpreted as yes, as in ZooKeeper: write no to stop the leader from serving clients";
@@ -77,7 +78,7 @@ pub(super) fn leader_serves(entry: &Entry) -> Checked {
     Ok((Value::Is(entry.value != "no"), note))
 }
 
-/// A share from 0 to 1.
+/// Parses a fraction from 0 to 1 into millionths.
 pub(super) fn millionths(entry: &Entry) -> Checked {
     let share: Option<f64> = entry.value.parse().ok();
     match share.filter(|share| (0.0..=1.0).contains(share)) {

@@ -1,7 +1,7 @@
-//! TLS towards clients and between servers: `ssl.*`, `secureClientPort`, `sslQuorum` and their like.
+//! TLS settings for clients and peers: `ssl.*`, `secureClientPort`, `sslQuorum` and related keys.
 //!
-//! The keys are ZooKeeper's, and so are their defaults, except for the reload of changed files, which is
-//! on. Nothing is read here but the names of files: `crate::security::tls` opens them.
+//! Keys and defaults are ZooKeeper's, except that changed files are reloaded by default. This
+//! module only records file names; `crate::security::tls` opens the files.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -41,14 +41,14 @@ pub struct TlsPortSettings {
     pub key_store: Store,
     /// `None` only if clients present no certificate.
     pub trust_store: Option<Store>,
-    /// How the keys of `trust_store` begin, if not like the other keys.
+    /// The key prefix of `trust_store`, if it differs from that of the other settings.
     pub trust_prefix: Option<&'static str>,
     /// Replaces `key_store` on connections to peers.
     pub outgoing_key_store: Option<Store>,
     /// Replaces `trust_store` on connections to peers.
     pub outgoing_trust_store: Option<Store>,
     pub crl_file: Option<PathBuf>,
-    /// How the key of `crl_file` begins, if not like the other keys.
+    /// The key prefix of `crl_file`, if it differs from that of the other settings.
     pub crl_prefix: Option<&'static str>,
     /// Empty allows any name.
     pub allowed_common_names: Vec<String>,
@@ -74,7 +74,7 @@ pub enum HttpPort {
     Metrics,
 }
 
-/// A kind of port that speaks TLS.
+/// A kind of port that uses TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsPort {
     /// `ssl.*`.
@@ -84,7 +84,7 @@ pub enum TlsPort {
 }
 
 impl TlsPort {
-    /// How the keys of its settings begin.
+    /// Returns the key prefix of this port's settings.
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Client => "ssl.",
@@ -93,15 +93,15 @@ impl TlsPort {
     }
 }
 
-/// Whether clients show a certificate.
+/// Whether clients present a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They have to.
+    /// A certificate is required.
     #[default]
     Need,
-    /// They may. One that is not believed ends the connection.
+    /// A certificate is optional, but an untrusted one closes the connection.
     Want,
-    /// They are not asked.
+    /// No certificate is requested.
     None,
 }
 
@@ -112,7 +112,7 @@ pub struct Store {
     pub path: PathBuf,
     /// `password`.
     pub password: Option<Secret>,
-    /// `passwordPath`: a file that holds the password, and counts more than `password`.
+    /// `passwordPath`: a file that holds the password. Takes precedence over `password`.
     pub password_path: Option<PathBuf>,
 }
 
@@ -294,7 +294,8 @@ impl TlsPortSettings {
         self.outgoing_key_store.is_some() || self.outgoing_trust_store.is_some()
     }
 
-    /// Rejects the JVM property that is ZooKeeper 3.10's default for `ssl.crl`, unless a file of lists takes its place.
+    /// Rejects the JVM property that is ZooKeeper 3.10's default for `ssl.crl`, unless `crlFile` or
+    /// `crl` is set explicitly.
     fn check_revocation(&self, set: &RawSettings) -> Result<(), ConfigError> {
         const KEY: &str = "com.sun.net.ssl.checkRevocation";
         let prefix = self.port.prefix();
@@ -308,7 +309,8 @@ impl TlsPortSettings {
         )))
     }
 
-    /// In ZooKeeper, a class for the `x509` scheme decides which trusted certificates are admitted.
+    /// Rejects a custom `x509` provider class, which in ZooKeeper decides which trusted
+    /// certificates are admitted.
     fn check_provider(&self, set: &RawSettings) -> Result<(), ConfigError> {
         let custom = set
             .last("authProvider.x509")
@@ -327,7 +329,7 @@ impl TlsPortSettings {
         Self::read(&RawSettings::default(), port, key_store)
     }
 
-    /// How the keys of these settings begin.
+    /// Returns the key prefix of these settings.
     #[cfg(feature = "tls")]
     pub(crate) fn prefix(&self) -> &'static str {
         match self.http {
@@ -398,7 +400,8 @@ pub(super) const TLS_1_2: &str = "TLSv1.2";
 pub(super) const TLS_1_3: &str = "TLSv1.3";
 const TOO_OLD: &str = "older TLS versions are insecure and not supported: use TLSv1.2 or TLSv1.3";
 
-/// The name of a Java context, which speaks the version it is named after and those before it.
+/// Parses the name of a Java `SSLContext`, which enables the named version and earlier supported
+/// ones.
 pub(super) fn protocol(entry: &Entry) -> Checked {
     let spoken = match entry.value.as_str() {
         TLS_1_2 => TLS_1_2.to_owned(),
@@ -441,7 +444,7 @@ pub(super) fn client_identity(entry: &Entry) -> Checked {
     }
 }
 
-/// Whoever has no certificate would be let in among the servers.
+/// Rejects `want` and `none` for peers, which would admit a host without a certificate as a server.
 pub(super) fn peer_auth(entry: &Entry) -> Checked {
     match client_auth(entry)? {
         (Value::Text(asked), _) if ["want", "none"].contains(&asked.as_str()) => {
@@ -451,7 +454,8 @@ pub(super) fn peer_auth(entry: &Entry) -> Checked {
     }
 }
 
-/// A file says itself what it is, and better than its name or this line does.
+/// Validates a store type. The value is otherwise unused, because detecting the format from the
+/// file's contents is more reliable.
 pub(super) fn store_type(entry: &Entry) -> Checked {
     const CONVERT: &str = "convert the file with keytool -importkeystore -deststoretype pkcs12";
     match entry.value.to_ascii_uppercase().as_str() {

@@ -1,4 +1,5 @@
-//! Functions for a process that embeds a server. Clients cannot use them, tests mostly do.
+//! Functions for a process that embeds a server. They are not exposed to clients, and are mostly
+//! used by tests.
 
 use std::sync::Arc;
 
@@ -11,8 +12,9 @@ use crate::raft::leadership::Leadership;
 use crate::raft::{Stopped, read_index};
 
 impl Consensus {
-    /// As the leader, ends a session as if it had timed out. Returns a zxid at which it has ended;
-    /// `None` if this server does not lead, or cannot do it yet or any more. Cancel safe.
+    /// Expires a session as if it had timed out. Returns a zxid at which the session no longer
+    /// exists, or `None` if this server is not the leader, is not ready yet, or loses leadership.
+    /// Cancel safe.
     ///
     /// # Errors
     ///
@@ -22,7 +24,7 @@ impl Consensus {
             let now @ Leadership::Mine { term } = self.raft.leadership() else {
                 return Ok(None);
             };
-            // A new leader may not have applied yet that the session was opened.
+            // A new leader may not have applied the entry that opened the session yet.
             let confirmed = read_index::confirm_leadership(&self.raft, &self.contact);
             let Some(index) = confirmed.await else {
                 return Ok(None);
@@ -54,21 +56,22 @@ impl Consensus {
         }
     }
 
-    /// Starts an election at once, unless there is a leader. The others may still refuse their
+    /// Starts an election immediately, unless there is a leader. Peers may still refuse their
     /// votes.
     pub async fn stand_for_election(&self) {
-        // A library that has ended needs no election.
+        // The only error is that Raft has stopped, and then no election is needed.
         self.raft.trigger().elect(true).await.ok();
     }
 
-    /// Resolves when this server awaits no vote, or the Raft library has ended. Cancel safe.
+    /// Resolves when this server is no longer waiting to become a voter, or Raft has stopped.
+    /// Cancel safe.
     pub async fn voting(&self) {
         let mut changes = self.raft.changes();
         while self.membership.awaits_vote() && changes.next().await {}
     }
 
-    /// Calls `on_change` with the term in which this server leads, or `None` if it does not: now,
-    /// and after every change. Resolves when the Raft library has ended. Cancel safe.
+    /// Calls `on_change` immediately and after every leadership change, with the term in which this
+    /// server leads, or `None` if it does not. Resolves when Raft has stopped. Cancel safe.
     pub async fn follow_leadership(&self, mut on_change: impl FnMut(Option<u64>)) {
         let mut known = self.raft.leadership();
         loop {
