@@ -1,11 +1,11 @@
 //! Checks that all replicas have the same state.
 //!
-//! Every server notes the digest of its state at the same zxids ([`Checkpoints`]). The leader
-//! collects and compares them at every checkpoint, and after a while without writes. A server whose
-//! digest differs from that of a majority of the voters stops serving, and so does a leader. It
-//! keeps its files, writes no more snapshots, stands for no election, and logs the reason. If
-//! voters differ and no digest has a majority, it is unknown which is wrong, so all of them stop serving. Each resumes once
-//! a majority confirms its digest.
+//! Every server records the digest of its state at the same zxids ([`Checkpoints`]). The leader
+//! collects and compares the digests at every checkpoint, and after a period without writes. A
+//! server whose digest differs from that of a majority of the voters stops serving, even if it is
+//! the leader. It keeps its files, writes no more snapshots, does not stand for election, and logs
+//! the reason. If voters differ and no digest has a majority, the faulty server cannot be
+//! identified, so all of them stop serving. Each resumes once a majority confirms its digest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::replica::checkpoints::{Checkpoints, Digests};
 use crate::replica::outbox::OutOfService;
 use crate::system::ticks::tick;
 
-/// After so many checks without a write the newest states are compared.
+/// The number of checks without a write after which the latest states are compared.
 const IDLE_CHECKS: u32 = 2;
 
 /// The result of a comparison.
@@ -70,7 +70,7 @@ fn compare(voters: &BTreeSet<u64>, servers: &BTreeMap<u64, Digests>) -> Verdict 
             if digest == majority {
                 verdict.right.insert(server, zxid);
             } else {
-                // An investigation needs the zxid at which it began.
+                // Keep the first zxid that differs, which an investigation needs.
                 verdict.wrong.entry(server).or_insert((zxid, majority));
             }
         }
@@ -117,7 +117,7 @@ fn disputed(
 pub(super) enum Dissent {
     /// Another voter has a different digest at this zxid.
     Disputed(Zxid),
-    /// A majority has. That is final until the next startup.
+    /// A majority has a different digest. This is final until the next startup.
     Outvoted,
 }
 
@@ -128,14 +128,15 @@ struct Findings {
     looks: u32,
     /// The last zxid at which each server agreed.
     right: BTreeMap<u64, Zxid>,
-    /// The open question that was logged last.
+    /// The last logged zxid at which no digest had a majority.
     open: Option<Zxid>,
     wrong: BTreeMap<u64, (Zxid, u64)>,
     /// Servers that a majority has contradicted: they cast no doubt on others.
     outvoted: BTreeSet<u64>,
 }
 
-/// Compares the servers' states, on whichever leads.
+/// Periodically compares the servers' digests while this server leads, and tries to settle any
+/// dispute about its own state.
 pub(crate) async fn run(health: Arc<Health>) {
     let mut found = Findings::default();
     loop {
@@ -145,7 +146,8 @@ pub(crate) async fn run(health: Arc<Health>) {
     }
 }
 
-/// Another server has `digest` at `zxid`. If this one has not, it stops serving.
+/// Handles a report that another server has `digest` at `zxid`. This server stops serving if its
+/// own digest there differs.
 pub(crate) fn on_contradiction(health: &Health, zxid: Zxid, digest: u64) {
     let own = health.replica.digests().get(&zxid).copied();
     let Some(own) = own.filter(|own| *own != digest) else {
@@ -174,7 +176,8 @@ pub(crate) fn is_outvoted(health: &Health) -> bool {
     *health.dissent.lock() == Some(Dissent::Outvoted)
 }
 
-/// A server in doubt asks its peers itself, so that no leader has to remember the dispute.
+/// Rechecks a disputed state. The affected server queries its peers itself, so that no leader has
+/// to remember the dispute.
 async fn settle_dispute(health: &Health) {
     let Some(Dissent::Disputed(since)) = *health.dissent.lock() else {
         return;
@@ -218,7 +221,7 @@ async fn check_digests(health: &Health, found: &mut Findings) {
     let now = health.raft.view();
     let mut heard = now.others();
     heard.retain(|server| health.readiness.hears(*server, &now));
-    // A server that was away may come back with other data.
+    // A server that was out of contact may return with different data.
     found.right.retain(|server, _| heard.contains(server));
     let newest = if is_quiet {
         Some(last)
@@ -232,8 +235,8 @@ async fn check_digests(health: &Health, found: &mut Findings) {
     if newest.is_none() || heard.iter().all(is_compared) {
         return;
     }
-    // All servers are asked: with only one answer it would be one digest against the leader's,
-    // and no majority.
+    // Query all servers in contact: a single response that differs from the leader's digest would
+    // leave no majority.
     let mut servers = ask_for_digests(health, &heard).await;
     servers.insert(health.server, own);
     let mut verdict = compare(&now.voters(), &servers);
@@ -316,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_that_agree_are_right_up_to_their_last_common_zxid() {
+    fn agreeing_servers_are_confirmed_up_to_their_last_common_zxid() {
         let verdict = of_three(&[
             (1, &[(10, 7), (20, 8)]),
             (2, &[(10, 7), (20, 8)]),
@@ -330,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_against_a_majority_is_wrong_from_where_it_began() {
+    fn outvoted_server_is_reported_at_its_first_differing_zxid() {
         let verdict = of_three(&[
             (1, &[(10, 7), (20, 8), (30, 9)]),
             (2, &[(10, 7), (20, 0), (30, 0)]),
@@ -341,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn an_observer_may_be_wrong_but_makes_no_majority() {
+    fn observer_can_be_outvoted_but_does_not_count_towards_a_majority() {
         let verdict = of_three(&[(1, &[(10, 7)]), (2, &[(10, 7)]), (9, &[(10, 6)])]);
         assert_eq!(verdict.wrong, BTreeMap::from([(9, (Zxid(10), 7))]));
         let verdict = of_three(&[(1, &[(10, 7)]), (8, &[(10, 6)]), (9, &[(10, 6)])]);
@@ -350,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn one_against_one_of_three_is_open() {
+    fn one_against_one_of_three_voters_is_undecided() {
         let verdict = of_three(&[(1, &[(10, 7)]), (2, &[(10, 6)])]);
         assert_eq!(verdict.wrong, BTreeMap::new());
         assert_eq!(verdict.open, Some(Zxid(10)));
@@ -382,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn one_server_alone_agrees_with_nobody() {
+    fn digests_at_different_zxids_yield_no_verdict() {
         let verdict = of_three(&[(1, &[(10, 7)]), (2, &[(11, 6)])]);
         assert_eq!(verdict, Verdict::default());
     }

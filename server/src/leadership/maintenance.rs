@@ -1,5 +1,6 @@
-//! Periodic checks of this server's own place: it stops serving once removed, and transfers its leadership when it has no
-//! vote, its state differs, or its disk is slow or full.
+//! Periodic checks of this server's role. A server stops serving once it is removed, and transfers
+//! leadership when it is not a voter, its state has diverged, it is out of memory, or its disk is
+//! slow or full.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,13 +17,13 @@ use crate::raft::timings::{
 };
 use crate::system::ticks::tick;
 
-/// Since when things are as they are, at the last check.
+/// When each tracked condition began, as of the last check.
 #[derive(Default)]
 struct Since {
     removed: Option<Instant>,
     /// When leadership was last handed over because of a slow disk.
     handed_over: Option<Instant>,
-    /// When it was handed over because of a full disk, as long as that is full.
+    /// When leadership was handed over because of a full disk. Cleared once the disk has space.
     handed_over_full: Option<Instant>,
     leaderless: Option<Instant>,
     /// The last log index when the current disk write was first seen to be slow.
@@ -77,9 +78,9 @@ impl LeadershipManager {
         }
     }
 
-    /// Hands leadership over if this leader's disk hangs or is full. With a slow disk its votes and
-    /// snapshots wait, and should another server fail, so does every write. With a full disk no
-    /// session expires, and writes soon hang as well.
+    /// Transfers leadership if this leader's disk hangs or is full. A slow disk delays its votes
+    /// and snapshots, and every write too if another server fails. With a full disk, sessions
+    /// cannot expire and writes soon hang.
     async fn watch_disk(&self, since: &mut Since) {
         let is_full = !self.log.has_space();
         let writing_for = self.log.stats().writing_for.unwrap_or_default();
@@ -125,7 +126,7 @@ impl LeadershipManager {
         voters.iter().filter(is_faster).count() > voters.len() / 2
     }
 
-    /// Whether the others are a majority without this server.
+    /// Returns true if the reachable, caught-up voters form a majority without this server.
     fn others_are_a_majority(&self) -> bool {
         let (now, logs) = (self.raft.view(), self.raft.logs());
         let voters = now.voters();
@@ -135,13 +136,13 @@ impl LeadershipManager {
         voters.iter().filter(is_there).count() > voters.len() / 2
     }
 
-    /// Stands for election again when the reason against it is gone or nobody else can win.
+    /// Resumes standing for election when the reason to abstain is gone or no other server can win.
     fn stand_again(&self, since: &mut Since) {
         if since.handed_over.is_some() && !is_within(since.handed_over, HOLD_OFF) {
             self.candidacy.abstain(Abstention::SlowDisk, false);
         }
-        // A leader that is silent is none. It may live: after a transfer that nobody took it neither takes writes nor
-        // sends heartbeats.
+        // A silent leader counts as no leader, even if it is alive: after a failed transfer it
+        // neither accepts writes nor sends heartbeats.
         let leader = self.readiness.leadership();
         if leader != Leadership::Unknown {
             since.leaderless = None;
@@ -149,7 +150,8 @@ impl LeadershipManager {
             return;
         }
         let leaderless = *since.leaderless.get_or_insert_with(Instant::now);
-        // Its undelivered entries would win against a candidate that is still waiting for a slow or distant voter.
+        // Wait longer if this server has undelivered entries, with which it would beat a candidate
+        // that is still waiting for a slow or distant voter.
         let slow_votes = match self.candidacy.abstains_for(Abstention::Undelivered) {
             true => self.slowest_election_time(),
             false => Duration::ZERO,

@@ -1,4 +1,4 @@
-//! Hands leadership to another server, because this one stops, is removed, or cannot keep up.
+//! Transfers leadership when this server stops, is removed, or cannot keep up.
 //!
 //! Once a transfer has begun, the Raft library accepts no writes and sends no heartbeats. If the target does not take over,
 //! an ordinary election follows.
@@ -13,7 +13,7 @@ use crate::raft::candidacy::{Abstention, Candidacy};
 use crate::raft::leadership::Leadership;
 use crate::raft::timings::TRANSFER_ATTEMPT;
 
-/// Ends [`Abstention::Transferring`], also if the transfer is cancelled.
+/// Clears [`Abstention::Transferring`] on drop, so also if the transfer is cancelled.
 struct StandsAgain<'a>(&'a Candidacy);
 
 impl Drop for StandsAgain<'_> {
@@ -23,8 +23,8 @@ impl Drop for StandsAgain<'_> {
 }
 
 impl LeadershipManager {
-    /// Makes another server the leader if this one leads, before it stops. Returns whether it no
-    /// longer leads.
+    /// Transfers leadership before shutdown, within exactly `timeout`. Returns true if this server
+    /// is no longer the leader.
     pub(crate) async fn transfer_leadership_to_stop(&self, timeout: Duration) -> bool {
         let _transferring = self.transferring.lock().await;
         self.candidacy.abstain(Abstention::Transferring, true);
@@ -37,13 +37,14 @@ impl LeadershipManager {
         !self.raft.leads()
     }
 
-    /// Makes another server the leader if this one leads. Returns whether it no longer leads.
+    /// Transfers leadership, extending `timeout` for slow disks and links. Returns true if this
+    /// server is no longer the leader.
     pub(crate) async fn transfer_leadership(&self, timeout: Duration) -> bool {
         let timeout = timeout + self.longest_transfer_delays();
         self.transfer_leadership_to_stop(timeout).await
     }
 
-    /// Makes `to` the leader, or whoever has the longest log, because somebody has asked for it.
+    /// Transfers leadership on request, to `to` or else to the best available successor.
     pub(crate) async fn transfer_to(&self, to: Option<u64>) -> Result<(), HandOverError> {
         let _transferring = self.transferring.lock().await;
         let to = match to {
@@ -57,7 +58,8 @@ impl LeadershipManager {
         let now @ Leadership::Mine { .. } = self.raft.leadership() else {
             return Err(HandOverError::NoLeader);
         };
-        // While it is tried nothing is written, and the leader may not know yet that the other is gone.
+        // Probe the target first: a transfer blocks writes, and the leader may not have noticed yet
+        // that the target is down.
         if !self.health.responds(to).await {
             return Err(HandOverError::Absent(to));
         }
@@ -80,7 +82,7 @@ impl LeadershipManager {
         }
     }
 
-    /// Returns the time of the recent syncs of `server`, as far as this server knows.
+    /// Returns the recent fsync latency of `server`, as far as this server knows it.
     fn sync_time_of(&self, server: u64) -> Duration {
         match server == self.server {
             true => self.log.sync_time(),
@@ -92,8 +94,9 @@ impl LeadershipManager {
         self.election_pause.slowest_election_time(&self.raft.view())
     }
 
-    /// Returns what slow disks and links add to a transfer to `server`. It finishes a sync, and syncs the last entries and its
-    /// vote. Its peers sync their votes, perhaps behind another sync, and it connects to them.
+    /// Returns the time that slow disks and links add to a transfer to `server`. The target
+    /// finishes its current sync, then syncs the last entries and its vote. It connects to its
+    /// peers, which sync their votes, possibly after another sync.
     fn transfer_delays(&self, server: u64) -> Duration {
         let to_server = self.peers.traffic_with(server).round_trip();
         let round_trip = to_server.max(self.peers.traffic.quorum_round_trip());
@@ -107,7 +110,7 @@ impl LeadershipManager {
         delays.max().unwrap_or_default()
     }
 
-    /// `to`, if it can lead.
+    /// Returns `to` if it is a reachable voter that has caught up.
     fn fit(&self, to: u64) -> Result<u64, HandOverError> {
         let now = self.raft.view();
         let voters = now.voters();
@@ -143,7 +146,8 @@ impl LeadershipManager {
         !tried.is_empty()
     }
 
-    /// The untried voter with the best rank and then the longest log, of those that answer.
+    /// Returns the untried voter with the best rank and then the longest log, among those that are
+    /// reachable and caught up.
     fn successor(&self, tried: &BTreeSet<u64>) -> Option<u64> {
         let (now, logs) = (self.raft.view(), self.raft.logs());
         let (voters, reports) = (now.members().voter_ids(), self.health.reports());
@@ -153,8 +157,8 @@ impl LeadershipManager {
             .max_by_key(|id| (reports.successor_rank(*id), logs.matched(*id)))
     }
 
-    /// The best successor that is neither drained nor out of disk space, because such a server would pass leadership
-    /// on again. If there is none, the best of all.
+    /// Returns the best successor that is neither drained nor out of disk space, because such a
+    /// server would pass leadership on again. Falls back to the best successor overall.
     async fn lasting_successor(&self) -> Option<u64> {
         let mut rejected = BTreeSet::new();
         while let Some(id) = self.successor(&rejected) {

@@ -1,4 +1,5 @@
-//! What the names of sequential znodes tell: a number that the server has given, behind a prefix.
+//! Parses the names of sequential znodes, a prefix followed by a server-assigned number, and tracks
+//! how many numbers remain.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -12,17 +13,18 @@ use quorate_state::{Change, ChangeKind, Write};
 
 use crate::locks::names::parent_and_name;
 
-/// Digits of the number, with leading zeros.
+/// The width of the zero-padded sequence number.
 const DIGITS: usize = 10;
 
-/// The last number that ZooKeeper gives, and that clients with 32-bit integers can parse.
+/// The highest number that ZooKeeper assigns, and that clients with 32-bit integers can parse.
 const LAST_NUMBER: u64 = i32::MAX as u64;
-/// Nearly full directories beyond this count are noticed once others have been recreated.
+/// The limit on tracked nearly full directories. Further ones are noticed only after tracked ones
+/// have been recreated.
 const DIRECTORIES_MAX: usize = 64;
 
 /// Splits the last part of a path into prefix and number.
 pub(crate) fn split(name: &str) -> Option<(&str, u64)> {
-    // Most names end here.
+    // Fast path: most names do not end in a digit.
     if !name.as_bytes().last()?.is_ascii_digit() {
         return None;
     }
@@ -72,17 +74,18 @@ fn is_sequential(flags: i32, ttl_ms: Option<i64>) -> bool {
     CreateMode::from_flags(flags, ttl_ms).is_ok_and(CreateMode::is_sequential)
 }
 
-/// How far the fullest directory has got with its numbers. After a restart that is known again from the
-/// next sequential znode on.
+/// Tracks the highest sequence number used in any directory. After a restart, tracking resumes with
+/// the next sequential znode.
 #[derive(Debug, Default)]
 pub(crate) struct SequenceNumbers {
     /// The highest number in the first half of the range.
     highest: AtomicU64,
-    /// Directories that have been beyond that half. The state has their current counters.
+    /// Directories that have passed half of the range. Their current counters are read from the
+    /// state.
     full: Mutex<BTreeSet<Box<str>>>,
 }
 
-/// How many numbers are left, and where.
+/// The sequence numbers left in the fullest directory, and its path once half of them are used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NumbersLeft {
     pub(crate) numbers: u64,
@@ -109,7 +112,8 @@ impl SequenceNumbers {
         self.on_nearly_full(directory);
     }
 
-    /// Also called when a create is refused, because an exhausted directory has no changes by which to find it after a restart.
+    /// Starts tracking a directory. Also called when a create is rejected, because an exhausted
+    /// directory produces no changes that would reveal it after a restart.
     pub(crate) fn on_nearly_full(&self, directory: &str) {
         let mut full = self.full.lock();
         if full.len() < DIRECTORIES_MAX && !full.contains(directory) {
@@ -117,12 +121,13 @@ impl SequenceNumbers {
         }
     }
 
-    /// The state was replaced.
+    /// Resets the highest number after the state has been replaced.
     pub(crate) fn clear(&self) {
         self.highest.store(0, Relaxed);
     }
 
-    /// `counter_of` returns the next number of a directory that exists. One that was deleted or recreated no longer counts.
+    /// Returns the numbers left in the fullest directory. `counter_of` returns the next number of
+    /// an existing directory. Deleted and recreated directories are no longer tracked.
     pub(crate) fn left(&self, counter_of: impl Fn(&str) -> Option<u64>) -> NumbersLeft {
         let used = |directory: &str| counter_of(directory).unwrap_or(0).saturating_sub(1);
         let mut full = self.full.lock();
@@ -141,7 +146,7 @@ mod tests {
     use super::{LAST_NUMBER, NumbersLeft, SequenceNumbers, split};
 
     #[test]
-    fn a_number_is_ten_digits_at_the_end() {
+    fn split_requires_ten_trailing_digits() {
         for (name, expected) in [
             ("lock-0000000012", Some(("lock-", 12))),
             ("0000000000", Some(("", 0))),
@@ -157,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_is_told_once_half_of_its_numbers_are_used() {
+    fn directory_is_reported_once_half_of_its_numbers_are_used() {
         let numbers = SequenceNumbers::default();
         numbers.on_created("/queue", 1000);
         numbers.on_created("/other", 999);
@@ -171,7 +176,7 @@ mod tests {
         for (queue, other, expected) in [
             (LAST_NUMBER - 4, LAST_NUMBER - 8, left(5, Some("/queue"))),
             (LAST_NUMBER + 9, LAST_NUMBER - 8, left(0, Some("/queue"))),
-            // They are recreated, one after the other.
+            // The directories are recreated in turn.
             (0, LAST_NUMBER - 8, left(9, Some("/other"))),
             (0, 0, left(LAST_NUMBER - 1000, None)),
         ] {

@@ -1,16 +1,17 @@
-//! The addresses of the other servers.
+//! The addresses of this server's peers.
 //!
-//! They come from the `server.N` lines of this server's own file. A member without a line here is
-//! looked for at the address that the ensemble has for it, set by a `reconfig` or by other servers'
-//! lines, but only if this server is itself where the ensemble has it. No other address is ever
-//! dialled: a copy of an ensemble's data that is started elsewhere with its own lines must not find
-//! the original ensemble.
+//! Addresses come from the `server.N` lines of this server's configuration file. The replicated
+//! membership adds addresses that were set by a `reconfig` or by other servers' lines, but only if
+//! this server's own address matches the membership. No other address is ever dialled: a copy of an
+//! ensemble's data that is started elsewhere with its own lines must not reach the original
+//! ensemble.
 
 use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
 
-/// See the module's header. Addresses are `host:port`, and a server may have several.
+/// The configured and replicated addresses of each peer. Addresses are `host:port`, and a server
+/// may have several.
 #[derive(Debug, Default)]
 pub struct AddressBook {
     listed: RwLock<BTreeMap<u64, Vec<String>>>,
@@ -18,7 +19,7 @@ pub struct AddressBook {
 }
 
 impl AddressBook {
-    /// Begins with the addresses in the configuration.
+    /// Creates an address book from the addresses in the configuration.
     pub fn new(listed: BTreeMap<u64, Vec<String>>) -> Self {
         Self {
             listed: RwLock::new(listed),
@@ -26,12 +27,12 @@ impl AddressBook {
         }
     }
 
-    /// The lines of the file have changed.
+    /// Replaces the configured addresses after the file has changed.
     pub(crate) fn set_listed(&self, addresses: BTreeMap<u64, Vec<String>>) {
         *self.listed.write() = addresses;
     }
 
-    /// Sets the ensemble's addresses for its members.
+    /// Sets the addresses from the replicated membership.
     pub(crate) fn set_agreed(&self, addresses: BTreeMap<u64, String>) {
         *self.agreed.write() = addresses;
     }
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lines_of_the_file_come_first_and_what_was_agreed_on_adds_to_them() {
+    fn configured_addresses_precede_replicated_ones() {
         let listed = BTreeMap::from([(1, vec!["a:1".to_owned(), "b:1".to_owned()])]);
         let book = AddressBook::new(listed);
         assert!(!book.knows(2));

@@ -58,7 +58,7 @@ impl Links {
             return std::future::pending().await;
         };
         let pair = pair(one, other);
-        // The sender is ours.
+        // This cannot fail, because `self` keeps the sender alive.
         cuts.subscribe()
             .wait_for(|cuts| cuts.contains(&pair))
             .await

@@ -1,4 +1,4 @@
-//! Makes a connection: resolve, connect, handshake.
+//! Establishes a connection to a peer: resolves its name, connects, and performs the handshake.
 //!
 //! The reason for a failure is logged when it changes, not at each attempt.
 
@@ -30,18 +30,19 @@ use crate::security::tls::PeerTls;
 use crate::system::network::{Network, ReadHalf, Stream, WriteHalf, unix};
 use crate::system::tasks;
 
-/// How long connecting may take. A lost packet is sent again only after a second, so a new attempt
-/// finds a returning server sooner.
+/// The connect timeout. TCP retransmits a lost SYN only after a second, so a new attempt reaches a
+/// returning server sooner.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(400);
-/// How long an attempt that has timed out continues, to measure a peer whose distance is not known yet.
+/// How long a timed-out attempt continues in the background, to measure a round-trip time that is
+/// not known yet.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the other side may take for its part: it may be busy.
+/// The timeout for the peer's handshake response, which allows for a busy peer.
 pub(super) const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) const NOT_AT_REMEMBERED_ADDRESS: &str =
     "lookups of its host name get no answer, and it is not serving at its last address";
 
-/// Another server, as this one sees it.
+/// A peer to dial, with the state that is kept between attempts.
 #[derive(Debug)]
 pub(crate) struct Target {
     policy: Arc<dyn PeerPolicy>,
@@ -53,7 +54,7 @@ pub(crate) struct Target {
     pub(super) traffic: Arc<PeerTraffic>,
     /// The address that worked last, which is tried first.
     reached_at: Mutex<Option<String>>,
-    /// The problem that was logged last; `None` while all is well.
+    /// The last logged failure, or `None` while the peer is reachable.
     trouble: Mutex<Option<String>>,
 }
 
@@ -77,7 +78,7 @@ impl Target {
         self.traffic.with_round_trips(timeout)
     }
 
-    /// Its addresses in the order to try them.
+    /// Returns the peer's addresses in the order to try them.
     fn addresses(&self) -> Vec<String> {
         let mut addresses = self.book.addresses(self.server);
         let last = self.reached_at.lock();
@@ -99,7 +100,7 @@ impl Target {
         *last = after.skip(1).chain(&addresses).next().cloned();
     }
 
-    /// Its addresses, for messages.
+    /// Formats the peer's addresses for messages.
     pub(super) fn place(&self) -> String {
         self.book.addresses(self.server).join(" or ")
     }
@@ -130,7 +131,7 @@ impl Target {
             .map_err(|error| self.unreachable(error))
     }
 
-    /// Logs a problem, unless it was logged last.
+    /// Logs a failure, unless it repeats the previous one.
     fn on_trouble(&self, error: &PeerError) {
         let text = error.to_string();
         let mut trouble = self.trouble.lock();
@@ -158,7 +159,7 @@ impl Target {
 pub(super) struct Connection {
     pub(super) reader: FrameReader<ReadHalf>,
     pub(super) writer: FrameWriter<WriteHalf>,
-    /// Its address was remembered, so it may lead to any machine.
+    /// Whether the address came from an earlier DNS lookup, and so may now belong to any machine.
     pub(super) is_remembered: bool,
 }
 
@@ -166,7 +167,7 @@ pub(super) struct Connection {
 #[derive(Clone, Debug)]
 pub(super) struct DialError {
     pub(super) error: PeerError,
-    /// The process that has responded, if this server has refused it.
+    /// The responding process, if this server refused it.
     refused_host: Option<PeerIdentity>,
 }
 
@@ -234,7 +235,8 @@ impl Target {
                 }
                 Ok((connection, welcome))
             }
-            // A refusal has consequences, and does not show who has sent it.
+            // A refusal has side effects and does not identify its sender, so it is not trusted
+            // from a remembered address.
             Kind::Refused if connection.is_remembered => {
                 Err(self.unreachable(NOT_AT_REMEMBERED_ADDRESS))
             }
@@ -269,7 +271,8 @@ impl Target {
         self.policy.admit(host)
     }
 
-    /// Acts on a failed dial that a request has waited for. `check` also sees a refused process, which may have to rejoin.
+    /// Handles a failed dial that a request was waiting for. `check` is also run on a refused
+    /// process, which may have to rejoin.
     pub(super) async fn on_dial_failed(
         &self,
         failure: DialError,
@@ -287,7 +290,7 @@ impl Target {
         }
     }
 
-    /// One of the two servers has refused the other.
+    /// Handles a refusal by either side of the handshake.
     pub(super) fn on_refused(&self, refusal: Refusal) -> PeerError {
         let server = self.server;
         self.policy.on_refused(server, &refusal);
@@ -307,8 +310,9 @@ impl Target {
     }
 }
 
-/// Connects to the first of its addresses that answers. With `may_remember`, the caller must check who responds on a
-/// connection to a remembered address.
+/// Connects to the first of the target's addresses that accepts. With `may_remember`, an address
+/// from an earlier DNS lookup may be used, and the caller must then verify the responder's
+/// identity.
 pub(super) async fn connect(target: &Target, may_remember: bool) -> Result<Connection, PeerError> {
     let server = target.server;
     let mut last = PeerError::Nowhere(server);
@@ -341,7 +345,7 @@ impl Target {
         resolved.await
     }
 
-    /// Also returns whether the address was remembered.
+    /// Connects to one address. Also returns whether a remembered DNS result was used.
     async fn connect(&self, address: &str, may_remember: bool) -> io::Result<(Stream, bool)> {
         let (stream, is_remembered) = match unix::peer_socket(address) {
             Some(file) => (unix::connect(file).await?, false),
@@ -373,7 +377,7 @@ async fn connect_any(target: &Target, resolved: Vec<SocketAddr>) -> io::Result<S
     Err(last)
 }
 
-/// Whether connections are refused at each of its addresses.
+/// Returns true if all of the target's addresses refuse connections.
 pub(super) async fn is_port_closed(target: &Target) -> bool {
     let mut is_refused = false;
     for address in target.addresses() {
@@ -392,7 +396,7 @@ pub(super) async fn is_port_closed(target: &Target) -> bool {
     is_refused
 }
 
-/// Returns true as soon as a connection to any of its addresses is accepted or refused.
+/// Returns true as soon as any of the target's addresses accepts or refuses a connection.
 pub(super) async fn is_host_reachable(target: &Target) -> bool {
     let responds = |address: SocketAddr| async move {
         match target.network.connect(address).await {
@@ -433,7 +437,7 @@ async fn connect_one(target: &Target, address: SocketAddr) -> io::Result<Stream>
     Ok(stream)
 }
 
-/// A refusal takes a round trip too.
+/// Records the round-trip time. A refused connection also takes one round trip, so it counts.
 fn measure(traffic: &PeerTraffic, connected: &io::Result<Stream>, begun: Instant) {
     let error = connected.as_ref().err();
     if error.is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused) {

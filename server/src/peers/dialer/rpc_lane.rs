@@ -1,7 +1,6 @@
 //! A lane whose requests are answered in order, for entries and heartbeats.
 //!
-//! With [`RpcLane::send`] and [`RpcLane::response`]
-//! several requests are under way.
+//! [`RpcLane::send`] and [`RpcLane::response`] allow several requests to be in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use crate::peers::traffic::PeerTraffic;
 use crate::peers::wire::{Frame, Kind};
 use crate::system::tasks;
 
-/// See the module's header.
+/// A request-response channel to one peer, with responses in request order.
 ///
 /// A call may be dropped at any time. Its request stays sent, and the response is skipped.
 #[derive(Debug)]
@@ -35,7 +34,8 @@ pub(crate) struct RpcLane {
 #[derive(Debug)]
 enum Borrowing {
     Idle,
-    /// In a task, so that a caller who gives up does not interrupt the check. Dropping it ends the attempt.
+    /// Borrowing runs in a task, so that a cancelled caller does not interrupt the host check.
+    /// Dropping the handle aborts the attempt.
     Waiting(AbortOnDropHandle<Result<Loan, PeerError>>),
     Holding(Box<Calls>),
 }
@@ -60,7 +60,8 @@ impl RpcLane {
         }
     }
 
-    /// Sends a request and waits for its response, until nothing was sent or received for `patience`.
+    /// Sends a request and waits for its response. Times out if nothing is sent or received for
+    /// `patience`.
     ///
     /// # Errors
     ///
@@ -106,13 +107,13 @@ impl RpcLane {
         queued.inspect_err(|_| self.release())
     }
 
-    /// The next response, and the number of its call: it may be one that was given up. Sends what
-    /// is queued in the meantime. Cancel safe.
+    /// Returns the next response and its call number, which may belong to an abandoned call. Sends
+    /// queued requests while it waits. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`PeerError`], also when nothing was sent or received for `patience` plus the measured
-    /// round trip. All requests in flight are then given up.
+    /// [`PeerError`], also when nothing was sent or received for `patience` plus the measured round
+    /// trip. All requests in flight are then abandoned.
     pub(crate) async fn response<A: DeserializeOwned>(
         &mut self,
         expected: Kind,
@@ -172,7 +173,7 @@ impl RpcLane {
         Ok(())
     }
 
-    /// Gives up the requests in flight, and returns the lane to its link until the next request.
+    /// Abandons the requests in flight, and returns the lane to its link until the next request.
     pub(crate) fn release(&mut self) {
         self.state = Borrowing::Idle;
     }
@@ -187,7 +188,7 @@ impl RpcLane {
 }
 
 impl Calls {
-    /// The next response to any call, while what is queued is sent. Cancel safe.
+    /// Returns the next response to any call, sending queued requests while it waits. Cancel safe.
     async fn next_frame(&mut self, patience: Duration) -> Result<Frame, PeerError> {
         let mut since = self.waiting_since;
         let frame = loop {
