@@ -1,4 +1,4 @@
-//! Signals that others send to this process, and how long it may take to end then.
+//! Signal handling, and the time limit for exiting after a signal.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -11,12 +11,13 @@ use tokio::net::UnixStream;
 
 use crate::Exit;
 
-/// Whoever is told to end does so within a second, also where no server answers.
+/// The time allowed for cleanup after a termination signal, so that the process exits within a second even if no server
+/// responds.
 pub(super) const PATIENCE: Duration = Duration::from_millis(800);
 
-/// Those that tell a process to end.
+/// The termination signals.
 const ENDS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
-/// Those that are for the command: it decides what they mean.
+/// The signals that are meant for the child command, which decides how to handle them.
 const FOR_COMMANDS: [Signal; 6] = [
     Signal::HUP,
     Signal::INT,
@@ -25,7 +26,7 @@ const FOR_COMMANDS: [Signal; 6] = [
     Signal::USR1,
     Signal::USR2,
 ];
-/// Those by which a terminal stops a process.
+/// The signals with which a terminal suspends a process.
 const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
 /// This process has caught a SIGINT.
@@ -41,15 +42,16 @@ pub(super) struct Caught {
 
 pub(super) struct Signals {
     delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
-    /// One that has come has told this process to end.
+    /// Whether a termination signal has arrived.
     pub(super) is_told: bool,
-    /// The same without SIGHUP, which has many a command read its configuration and go on.
+    /// The last SIGINT or SIGTERM received. SIGHUP is excluded, because many commands reload their configuration on it
+    /// and continue.
     pub(super) ended_by: Option<Signal>,
 }
 
 impl Signals {
-    /// From here on they do not end this process. Those that are ignored stay so, here and in the command: that is
-    /// what `nohup` does.
+    /// Catches the signals that are meant for the child command, so that they no longer terminate this process. Ignored
+    /// signals stay ignored here and in the child, which `nohup` relies on.
     pub(super) fn for_commands() -> io::Result<Self> {
         Self::catch(&FOR_COMMANDS)
     }
@@ -119,7 +121,7 @@ pub(crate) fn die_if_interrupted(exit: Exit) {
     }
 }
 
-/// How shells count a process that this signal has ended.
+/// Returns the exit code that shells report for a process killed by `signal`.
 pub(super) fn ended_by(signal: Signal) -> Exit {
     Exit::Command(128 + u8::try_from(signal.as_raw()).unwrap_or(0))
 }

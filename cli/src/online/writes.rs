@@ -1,4 +1,4 @@
-//! Znodes on their way to servers: in the order of their paths, and many at a time.
+//! Pipelined bulk writes of znodes, in path order.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use quorate_state::ZnodeKind;
 use super::relative;
 use super::verb::*;
 
-/// Requests under way: enough for the disks to be busy, and not for anybody else to wait.
+/// The maximum number of writes in flight: enough to keep the disks busy without delaying other clients.
 pub(super) const UNDER_WAY: usize = 200;
 
-/// What has become of the znodes.
+/// The number of znodes with each outcome.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Written {
     pub(crate) created: u64,
     pub(crate) overwritten: u64,
-    /// Were there, and are as they were.
+    /// Znodes that already existed and were left unchanged.
     pub(crate) existing: u64,
 }
 
@@ -44,17 +44,17 @@ enum Write {
     },
 }
 
-/// See the module.
+/// A pipeline of znode writes.
 pub(crate) struct Writes {
     client: Client,
-    /// What is there already gets the data and the ACL. Otherwise it is left alone.
+    /// Whether to replace the data and ACL of an existing znode instead of leaving it unchanged.
     overwrites: bool,
     pub(crate) written: Written,
-    /// The last znode that was there already, and is left alone.
+    /// The last znode that already existed and was left unchanged.
     pub(super) left_alone: Option<String>,
-    /// Ancestors of the last znode that hand entries of their ACLs down, with these.
+    /// The ancestors of the last znode that have inheritable ACL entries, with those entries.
     inheriting: Vec<(String, Vec<AclEntry>)>,
-    /// The last znode that was added, where they are overwritten.
+    /// The last znode that was added. Tracked only when overwriting.
     last: Option<String>,
     under_way: VecDeque<Write>,
 }
@@ -110,7 +110,7 @@ impl Writes {
             data,
             acl,
         });
-        // Before its children come, which would inherit that as well.
+        // Remove the extra inherited entries before the children are created, or they would inherit them too.
         if let Some(own) = own {
             self.settle().await?;
             if self.written.created > created {
@@ -120,8 +120,8 @@ impl Writes {
         Ok(())
     }
 
-    /// If the last znode is the parent of `path`, and was there with an ACL that is handed down, its new ACL has to be
-    /// set before a child is created.
+    /// Waits for pending writes if the last znode is the parent of `path` and currently has inheritable ACL entries.
+    /// Its new ACL must be set before a child is created.
     async fn overwrite_parent_first(&mut self, path: &str) -> Result<(), Error> {
         let last = self.last.replace(path.to_owned());
         let is_above = |last: &String| relative(last, path).is_some_and(|rest| !rest.is_empty());
@@ -134,7 +134,7 @@ impl Writes {
         }
     }
 
-    /// A znode has this ACL, and what is written next may be below it.
+    /// Records a znode's inheritable ACL entries, because the next writes may be its descendants.
     pub(super) fn note(&mut self, path: &str, acl: &[AclEntry]) {
         self.inheriting
             .retain(|(above, _)| relative(above, path).is_some_and(|rest| !rest.is_empty()));
@@ -148,7 +148,7 @@ impl Writes {
         }
     }
 
-    /// Whether a create would let in others than this ACL does.
+    /// Returns true if a znode created at `path` would inherit entries that `acl` lacks.
     fn inherits_more(&self, path: &str, acl: &[AclEntry]) -> bool {
         let is_parent = |above: &str| {
             relative(above, path).is_some_and(|name| !name.is_empty() && !name.contains('/'))
@@ -157,7 +157,7 @@ impl Writes {
         parent.is_some_and(|(_, entries)| !entries.iter().all(|entry| acl.contains(entry)))
     }
 
-    /// Waits for all, also if one fails.
+    /// Waits for all writes in flight, even if one fails, and returns the first error.
     pub(crate) async fn settle(&mut self) -> Result<(), Error> {
         let mut settled = Ok(());
         while !self.under_way.is_empty() {
@@ -188,7 +188,7 @@ impl Writes {
             }) => {
                 let (data, acl) = (data.await, acl.await);
                 data?;
-                // An ACL that may not be changed need not be, if it is the right one.
+                // Lacking permission to set the ACL is harmless if it already has the wanted value.
                 if let Err(error) = acl
                     && !(error.is(Reason::NoAuth)
                         && self

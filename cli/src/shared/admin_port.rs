@@ -1,7 +1,7 @@
-//! A server's port for administrators, as commands of this binary ask there.
+//! The CLI's client for a server's admin port.
 //!
-//! On the server's own machine whoever can read its data directory may ask: the port and a key are in a file there.
-//! From elsewhere it takes a password, and for `https://` the CA certificate.
+//! On the server's machine, any user who can read the data directory has access: a file there holds the port and a key.
+//! Remote access requires a password and, for `https://`, the CA certificate.
 
 use std::fs;
 use std::io::{self, BufRead, Read};
@@ -21,9 +21,9 @@ use super::files::Places;
 use super::http::{Download, Endpoint};
 use crate::{Exit, Failure, OrFail as _};
 
-/// For an answer, beyond what the server is given for the command itself.
+/// The response timeout, on top of any time that the server is given for the command itself.
 pub(crate) const DEFAULT_LIMIT: Duration = Duration::from_secs(20);
-/// A session in a list takes some hundred bytes.
+/// The maximum response size. Each session in a listing takes a few hundred bytes.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 const COMMANDS: &str = "/commands";
 /// The key that each plain-text rejection of the admin port names, and the advice for it.
@@ -50,12 +50,12 @@ pub(crate) trait Login {
     fn tls(&self) -> Result<Option<TlsOptions>, Failure>;
 }
 
-/// Where to ask, and as whom.
+/// The address of an admin port, and the credentials for it.
 pub(crate) struct AdminPort {
-    /// As it was given, for messages.
+    /// The host and port, for messages.
     name: String,
     endpoint: Endpoint,
-    /// What all commands are below.
+    /// The URL path prefix of all commands.
     path: String,
     authorization: Option<String>,
     is_elsewhere: bool,
@@ -172,7 +172,7 @@ impl AdminPort {
         })
     }
 
-    /// Has a command run, such as `drain?wait=20`. Returns what the server says.
+    /// Runs a command, such as `drain?wait=20`, and returns the server's JSON response.
     pub(crate) fn ask(
         &self,
         method: &str,
@@ -324,7 +324,7 @@ pub(super) fn is_host_and_port(place: &Path) -> bool {
     parts.is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok())
 }
 
-/// Where the server's port is, and the key for it.
+/// Reads the address and key of the admin port from the server's data directory.
 pub(crate) fn access(places: &Places) -> Result<(SocketAddr, String), Failure> {
     places.check()?;
     let path = places.data.join(ACCESS_FILE);

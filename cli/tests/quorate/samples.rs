@@ -1,8 +1,8 @@
-//! What released versions have stored has to open, whole, for ever.
+//! Data written by any released version must always load completely.
 //!
-//! `tests/fixtures/releases/<commit>` holds the data directory of a server of that version, each file compressed;
-//! what its clients could read, in `tree.txt`; and a session that had not ended, in `ticket.txt`. From `24363aa`
-//! on, a sample also has inherited ACLs and the etcd data that `etcd.txt` lists, both in a snapshot and in the log.
+//! `tests/fixtures/releases/<commit>` holds the data directory of a server of that version, each file compressed; the
+//! tree as its clients read it, in `tree.txt`; and a session that was still open, in `ticket.txt`. From `24363aa` on, a
+//! sample also has inherited ACLs and the etcd data that `etcd.txt` lists, both in a snapshot and in the log.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::environment::isolated;
 use crate::lone::{CREDENTIALS, Lone, tree, wait};
 use crate::sample_etcd::{Etcd, IN_LOG, IN_SNAPSHOT, Part};
 
-/// So that a snapshot covers some of it, and the log alone the rest.
+/// Makes snapshots frequent, so that part of the data is in a snapshot and the rest only in the log.
 const SETTINGS: &str = "snapCount=40\n";
 /// These releases have neither the etcd API nor inherited ACLs.
 const BEFORE_ETCD: [&str; 2] = ["a3b6c78", "c3bb978"];
@@ -25,7 +25,7 @@ fn samples() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fixtures/releases")
 }
 
-/// A folder with a copy of what a version has stored.
+/// Decompresses a sample into `data` in a new temporary directory.
 fn unpacked(sample: &Path) -> TempDir {
     let folder = TempDir::new().expect("a folder");
     let data = folder.path().join("data");
@@ -42,7 +42,7 @@ fn unpacked(sample: &Path) -> TempDir {
     folder
 }
 
-/// Reads all, goes on with the session, and writes.
+/// Reads the whole tree, writes to it, and resumes the stored session.
 async fn use_it(server: &Lone, sample: &Path) {
     let read = |name: &str| fs::read_to_string(sample.join(name)).expect("a file");
     let client = server.client().await;
@@ -99,7 +99,7 @@ fn inheritable() -> [AclEntry; 2] {
 }
 
 #[test]
-fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
+fn data_of_every_release_loads_completely_and_accepts_writes() {
     let mut count = 0;
     for entry in fs::read_dir(samples()).expect("samples") {
         let sample = entry.expect("an entry").path();
@@ -137,7 +137,7 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
                 use_etcd_and_inherited_acls(&server, &Etcd::at(port), &sample, is_recovered);
             }
             server.stop();
-            // Once more, from what this version has made of it.
+            // Restart from the files that the current version has written.
             server.start();
             wait(async {
                 let client = server.client().await;
@@ -152,7 +152,7 @@ fn what_every_released_version_has_stored_opens_whole_and_can_be_written_to() {
     assert!(count > 0, "there are samples");
 }
 
-/// Something of every kind that is stored.
+/// Writes an example of each kind of stored data.
 async fn fill(client: &Client) {
     let create = async |path: &str, data: &[u8]| {
         client.create(path, data).await.expect("it is created");

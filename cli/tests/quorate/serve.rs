@@ -1,4 +1,4 @@
-//! `quorate serve` as a process: what it starts on, and which signals end it.
+//! Tests of the `quorate serve` process: startup conditions and signal handling.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
@@ -43,7 +43,8 @@ impl Server {
         Self { child, log }
     }
 
-    /// Starts one that must not serve, with exit code 3, and returns the reason.
+    /// Starts a server that must refuse to serve and exit with code 3, and returns its error
+    /// message.
     pub(super) fn refused(data: &Path) -> String {
         let mut server = Self::start(data, &[]);
         let lines = server.log.by_ref().map_while(Result::ok);
@@ -60,7 +61,7 @@ impl Server {
         reason
     }
 
-    /// Reads on until a line with `text`.
+    /// Reads the log up to the first line that contains `text`, and returns that line.
     pub(super) fn says(&mut self, text: &str) -> String {
         let mut before = String::new();
         for line in self.log.by_ref().map_while(Result::ok) {
@@ -88,18 +89,19 @@ impl Server {
     }
 }
 
-/// A test that fails leaves nothing running.
+/// Kills the server, so that a failed test leaves no process behind.
 impl Drop for Server {
     fn drop(&mut self) {
-        // It has ended, or ends now.
+        // The server may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// As where a volume is not mounted. The marks are those of ZooKeeper's `zkServer-initialize.sh`.
+/// These settings guard against an unmounted volume. The markers are those of ZooKeeper's
+/// `zkServer-initialize.sh`.
 #[test]
-fn a_server_that_is_forbidden_to_begin_anew_does_so_only_where_that_is_prepared() {
+fn with_autocreate_disabled_a_server_starts_empty_only_in_an_initialized_directory() {
     let folder = TempDir::new().expect("a temporary directory");
     for (setting, data, mark) in [
         (
@@ -122,7 +124,7 @@ fn a_server_that_is_forbidden_to_begin_anew_does_so_only_where_that_is_prepared(
         };
         refuse();
         assert_eq!(data.exists(), mark == "initialize", "{setting:?}");
-        // What is mounted may have this much in it.
+        // A freshly formatted volume may contain this directory.
         fs::create_dir_all(data.join("lost+found")).expect("a folder");
         refuse();
 
@@ -137,7 +139,7 @@ fn a_server_that_is_forbidden_to_begin_anew_does_so_only_where_that_is_prepared(
             assert_eq!(server.end().code(), Some(0));
         }
         if mark == "initialize" {
-            // It permits one beginning.
+            // The marker permits only one empty start.
             fs::remove_dir_all(&data).expect("it is there");
             refuse();
         }
@@ -145,7 +147,7 @@ fn a_server_that_is_forbidden_to_begin_anew_does_so_only_where_that_is_prepared(
 }
 
 #[test]
-fn a_hangup_does_not_end_a_server_and_is_answered_in_its_log() {
+fn sighup_is_logged_and_does_not_stop_the_server() {
     let folder = TempDir::new().expect("a temporary directory");
     let mut server = Server::start(&folder.path().join("data"), &[]);
     server.says("serving clients");
@@ -157,7 +159,7 @@ fn a_hangup_does_not_end_a_server_and_is_answered_in_its_log() {
 }
 
 #[test]
-fn a_hangup_has_new_certificates_count_and_bad_ones_not() {
+fn sighup_reloads_valid_certificates_and_rejects_invalid_ones() {
     let folder = TempDir::new().expect("a temporary directory");
     let certs = folder.path().join("certs");
     let init = || said(&quorate(&["certs", "init", "--dir", text(&certs)]), 0);
@@ -198,10 +200,10 @@ fn a_super_digest_may_come_from_a_file_in_utf_16() {
     assert_eq!(server.end().code(), Some(0));
 }
 
-/// What a fresh server has is in many places, and would take up twice as much in huge pages.
+/// A fresh server's memory is scattered, so huge pages would double its size.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_server_takes_huge_pages_once_it_has_grown() {
+fn a_server_enables_huge_pages_once_it_has_grown() {
     // A server that inherits a ban on huge pages keeps it.
     rustix::thread::disable_transparent_huge_pages(false).expect("Linux has this setting");
     let folder = TempDir::new().expect("a temporary directory");
@@ -221,7 +223,7 @@ fn a_server_takes_huge_pages_once_it_has_grown() {
         .lines()
         .find_map(|line| line.strip_prefix("AnonHugePages:"));
     let huge = huge.and_then(|kib| kib.split_whitespace().next()?.parse::<u32>().ok());
-    // The allocator has begun before we could say so.
+    // The allocator starts before the server can disable huge pages.
     assert!(huge <= Some(4096), "{memory}");
     let large = vec![b'd'; 900_000];
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

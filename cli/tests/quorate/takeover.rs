@@ -1,5 +1,5 @@
-//! Taking over from Apache ZooKeeper, and giving back. Its files are those that `quorate export` writes: the tests of
-//! `zookeeper-files` start ZooKeeper on them.
+//! Tests of migration from Apache ZooKeeper and of rollback. `quorate export` writes the ZooKeeper files used here; the
+//! tests of `zookeeper-files` start ZooKeeper on such exports.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -16,7 +16,7 @@ use crate::lone::Lone;
 use crate::run::{assert_names, quorate, quorate_with, said, text, until};
 use crate::serve::Server;
 
-/// The znode `/a` of a server; its data are set to `new`.
+/// Waits until the server is serving, sets `/a` to `new`, and returns the previous value.
 fn replace(server: &mut Server, new: &str) -> Option<String> {
     let line = server.says("serving clients");
     let port = line
@@ -52,7 +52,7 @@ fn copy_folder(from: &Path, to: &Path) {
     assert!(copied.expect("there is cp").success());
 }
 
-/// Removes all of Quorate's own files, as a lost disk does that had only these.
+/// Removes all of Quorate's own files, as if the disk that held only those files were lost.
 fn lose_own_files(data: &Path) {
     for entry in fs::read_dir(data).expect("a folder") {
         let path = entry.expect("an entry").path();
@@ -68,7 +68,7 @@ fn lose_own_files(data: &Path) {
 }
 
 #[test]
-fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
+fn migration_and_rollback_preserve_data_and_never_restore_stale_data() {
     let folder = TempDir::new().expect("a temporary directory");
     let (first, data) = (folder.path().join("first"), folder.path().join("data"));
     let mut server = Server::start(&first, &[]);
@@ -89,7 +89,7 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
     );
     end(server);
 
-    // What ZooKeeper has left is old by now.
+    // ZooKeeper's files are stale by now.
     let copy = folder.path().join("copy");
     copy_folder(&data, &copy);
     lose_own_files(&copy);
@@ -97,7 +97,7 @@ fn data_go_from_zookeeper_to_quorate_and_back_and_old_ones_never_return() {
     assert_names(&line, &["missing", "backup", text(&copy)]);
     said(&quorate(&["check", text(&copy)]), 3);
 
-    // ZooKeeper gets it back, in place, and what it had before is kept.
+    // Roll back in place. ZooKeeper's previous files are kept.
     let exported = said(&quorate(&["export", text(&data)]), 0);
     assert_names(&exported, &["previous", text(&data)]);
     let elsewhere = folder.path().join("elsewhere");
@@ -286,7 +286,7 @@ fn a_single_snapshot_without_a_log_is_refused_once_zookeeper_has_run_on_it() {
     write_once(&data, "2");
 }
 
-/// In `elsewhere` is what ZooKeeper has in `data`, and what it sets `/a` to then.
+/// Simulates a ZooKeeper run: copies its files from `data` to `elsewhere`, and sets `/a` to `new` in the copy.
 fn zookeeper_writes(data: &Path, elsewhere: &Path, new: &str) {
     fs::create_dir(elsewhere).expect("it is new");
     copy_folder(&data.join("version-2"), &elsewhere.join("version-2"));
@@ -296,7 +296,8 @@ fn zookeeper_writes(data: &Path, elsewhere: &Path, new: &str) {
     said(&quorate(&["export", text(elsewhere)]), 0);
 }
 
-/// ZooKeeper got back what a server has, and has set `/a` to `new` since. `meanwhile` the server may have run.
+/// Simulates a rollback after which ZooKeeper sets `/a` to `new`. `meanwhile` runs between the export and the arrival
+/// of ZooKeeper's new files, and may start the server.
 pub(crate) fn zookeeper_goes_on(data: &Path, new: &str, meanwhile: impl FnOnce()) {
     said(&quorate(&["export", text(data)]), 0);
     let elsewhere = data.with_extension("zookeeper");
@@ -308,8 +309,7 @@ pub(crate) fn zookeeper_goes_on(data: &Path, new: &str, meanwhile: impl FnOnce()
 }
 
 #[test]
-fn what_zookeeper_has_written_after_an_export_is_never_passed_over_and_its_files_are_not_replaced()
-{
+fn zookeeper_writes_after_an_export_are_migrated_and_never_overwritten() {
     let folder = TempDir::new().expect("a temporary directory");
     let data = folder.path().join("data");
     let mut server = Server::start(&data, &[]);
@@ -325,7 +325,7 @@ fn what_zookeeper_has_written_after_an_export_is_never_passed_over_and_its_files
         assert_eq!(replace(&mut server, next).as_deref(), Some(new));
         end(server);
     }
-    // ZooKeeper never used what it got, and this server has gone on.
+    // ZooKeeper never runs on this export, and Quorate continues to write.
     said(&quorate(&["export", text(&data)]), 0);
     for (before, next) in [("5", "6"), ("6", "7")] {
         let mut server = Server::start(&data, &[]);
@@ -373,7 +373,7 @@ fn a_server_that_missed_the_rollback_does_not_block_the_second_migration() {
 }
 
 #[test]
-fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
+fn diverged_zookeeper_and_quorate_data_require_an_operator_decision() {
     let folder = TempDir::new().expect("a temporary directory");
     let data = folder.path().join("data");
     let write = |new| {
@@ -399,7 +399,7 @@ fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
     }
 
     zookeeper_goes_on(&data, "6", || {});
-    // Whoever recovers old data has to want those.
+    // Recovering stale data requires an explicit flag.
     for how in ["--dry-run", "--yes"] {
         let refusal = said(&quorate(&["recover", text(&data), how]), 3);
         for part in ["stale", "--ignore-zookeeper-data"] {
@@ -414,7 +414,7 @@ fn where_zookeeper_has_gone_on_no_data_are_chosen_but_by_an_operator() {
 }
 
 #[test]
-fn a_server_does_not_begin_anew_over_zookeepers_data_that_it_cannot_read_unless_it_is_told_to() {
+fn unreadable_zookeeper_data_prevents_startup_unless_explicitly_ignored() {
     let folder = TempDir::new().expect("a temporary directory");
     let data = folder.path().join("data");
     let theirs = data.join("version-2");
@@ -431,7 +431,7 @@ fn a_server_does_not_begin_anew_over_zookeepers_data_that_it_cannot_read_unless_
     let mut told = Server::start(&data, &["--ignore-zookeeper-data"]);
     told.says("serving clients");
     end(told);
-    // From now on there are data of its own.
+    // The server now has its own data, so the flag is no longer needed.
     let mut again = Server::start(&data, &[]);
     again.says("serving clients");
     end(again);
@@ -452,7 +452,7 @@ fn without_log(folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_server_does_not_begin_where_zookeepers_log_must_be_in_another_folder_unless_it_is_told_to() {
+fn a_missing_zookeeper_log_prevents_startup_unless_explicitly_ignored() {
     let folder = TempDir::new().expect("a temporary directory");
     let data = without_log(folder.path());
     let line = Server::refused(&data);
@@ -470,7 +470,7 @@ fn a_server_does_not_begin_where_zookeepers_log_must_be_in_another_folder_unless
     }
     assert_eq!(replace(&mut told, "2").as_deref(), Some("1"));
     end(told);
-    // From now on there are data of its own.
+    // The server now has its own data, so the setting is no longer needed.
     let mut again = Server::start(&data, &[]);
     assert_eq!(replace(&mut again, "3").as_deref(), Some("2"));
     end(again);
@@ -642,7 +642,7 @@ fn a_later_zookeeper_run_whose_log_is_missing_counts_as_a_write() {
 }
 
 #[test]
-fn half_written_epochs_stop_no_server_that_is_alone() {
+fn half_written_epoch_files_do_not_stop_a_standalone_server() {
     let folder = TempDir::new().expect("a temporary directory");
     let (source, data) = (folder.path().join("source"), folder.path().join("data"));
     let mut server = Server::start(&source, &[]);
@@ -674,7 +674,8 @@ fn half_written_epochs_stop_no_server_that_is_alone() {
 mod ci_tier {
     use super::*;
 
-    /// Once it has said so, people start ZooKeeper: a power cut must not bring back what was there before.
+    /// Operators start ZooKeeper as soon as the export reports success, so a power failure must not restore the old
+    /// files.
     #[test]
     #[ignore = "CI tier: needs strace"]
     fn an_export_is_done_when_its_last_rename_is_on_disk() {
@@ -683,7 +684,7 @@ mod ci_tier {
         let mut server = Server::start(&data, &[]);
         assert_eq!(replace(&mut server, "1"), None);
         end(server);
-        // The second time there is something to be moved away.
+        // The second export has to move the first one aside.
         for _ in 0..2 {
             let done = isolated("strace")
                 .args([

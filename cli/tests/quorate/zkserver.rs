@@ -1,4 +1,4 @@
-//! What people's scripts do with `zkServer.sh`.
+//! Tests of `zkServer.sh`, as operators' scripts use it.
 
 use std::fs;
 use std::net::TcpListener;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::environment::isolated;
 use crate::run::{assert_names, quorate, said, text, until};
 
-/// A folder with the script and a configuration.
+/// A directory with the script and a configuration file.
 struct Installed {
     folder: TempDir,
 }
@@ -56,7 +56,7 @@ impl Installed {
     }
 }
 
-/// A test that fails leaves nothing running.
+/// Stops the server, so that a failed test leaves no process behind.
 impl Drop for Installed {
     fn drop(&mut self) {
         self.run(&["stop"]);
@@ -64,7 +64,7 @@ impl Drop for Installed {
 }
 
 #[test]
-fn a_server_is_started_looked_at_and_stopped_as_by_zookeepers_script() {
+fn start_status_restart_and_stop_behave_like_zookeepers_script() {
     let installed = Installed::new();
     let pid_file = installed.path("data/zookeeper_server.pid");
 
@@ -100,7 +100,7 @@ fn a_server_is_started_looked_at_and_stopped_as_by_zookeepers_script() {
 /// This is the container image's command.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_server_in_the_foreground_begins_without_huge_pages() {
+fn a_foreground_server_starts_without_huge_pages() {
     rustix::thread::disable_transparent_huge_pages(false).expect("Linux has this setting");
     let installed = Installed::new();
     let mut command = installed.command(&["start-foreground"]);
@@ -239,9 +239,9 @@ fn start_creates_the_directory_of_the_pid_file() {
     }
 }
 
-/// After a power cut the file is still there, and its number may be anybody's.
+/// The PID file survives a power failure, after which its PID may belong to any process.
 #[test]
-fn a_pid_file_that_names_another_process_is_in_nobodys_way() {
+fn a_pid_file_that_names_an_unrelated_process_is_stale() {
     let installed = Installed::new();
     fs::create_dir(installed.path("data")).expect("a folder");
     let pid_file = installed.path("data/zookeeper_server.pid");
@@ -387,7 +387,7 @@ fn concurrent_starts_leave_one_server_that_stop_finds() {
 }
 
 #[test]
-fn a_foreign_lock_on_the_output_file_prevents_no_start() {
+fn a_foreign_lock_on_the_output_file_does_not_prevent_start() {
     let installed = Installed::new();
     said(&installed.run(&["start"]), 0);
     said(&installed.run(&["stop"]), 0);
@@ -412,12 +412,12 @@ fn empty_variables_select_the_default_configuration_and_pid_files() {
 }
 
 #[test]
-fn a_server_that_ends_at_once_has_failed_to_start_and_says_why() {
+fn start_fails_with_the_reason_if_the_server_exits_immediately() {
     let installed = Installed::new();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("an address").port();
     installed.configure(&format!("clientPort={port}"));
-    // The script looks for a second, and on a busy machine a server may take longer to come to its port.
+    // The script waits one second, and on a busy machine the server may take longer to try its port.
     let mut failed = String::new();
     until("it ends while the script looks", || {
         let output = installed.run(&["start"]);
@@ -426,13 +426,13 @@ fn a_server_that_ends_at_once_has_failed_to_start_and_says_why() {
         has_failed && failed.contains("FAILED TO START")
     });
     assert!(failed.contains(&format!("127.0.0.1:{port}")), "{failed}");
-    // A mistake in the file must not cost the server that runs.
+    // A configuration error must not stop the running server.
     installed.configure("clientPort=many");
     let refused = said(&installed.run(&["restart"]), 2);
     assert!(!refused.contains("Stopping"), "{refused}");
 }
 
-/// A server whose clients all speak TLS, and `more` lines. Its certificates are in the folder that is returned.
+/// Starts a TLS-only server with `more` appended to its configuration. Returns the directory of its certificates.
 fn start_with_tls_alone(installed: &Installed, more: &str) -> PathBuf {
     let made = installed.path("certs");
     said(&quorate(&["certs", "init", "--dir", text(&made)]), 0);
@@ -450,7 +450,7 @@ fn start_with_tls_alone(installed: &Installed, more: &str) -> PathBuf {
 }
 
 #[test]
-fn the_status_of_a_server_with_tls_alone_needs_no_certificate() {
+fn status_of_a_tls_only_server_needs_no_certificate() {
     let installed = Installed::new();
     start_with_tls_alone(&installed, &format!("admin.serverPort={}", reserve_port()));
     let status = said(&installed.run(&["status"]), 0);
@@ -461,7 +461,7 @@ fn the_status_of_a_server_with_tls_alone_needs_no_certificate() {
 }
 
 #[test]
-fn without_a_port_for_administrators_the_status_is_asked_for_by_the_files_of_server_or_client() {
+fn status_without_an_admin_port_uses_the_server_or_client_tls_files() {
     let installed = Installed::new();
     let made = start_with_tls_alone(&installed, "admin.enableServer=false");
     let with_flags = |key_store: &str| {

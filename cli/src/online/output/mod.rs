@@ -1,6 +1,6 @@
-//! What was asked for, on standard output, in the form that was asked for.
+//! Writes command results to standard output in the requested format.
 //!
-//! People get tables, programs values. Nothing that a znode holds can move a cursor or set a colour: see
+//! People get tables, and programs get structured values. Znode contents cannot move the cursor or set a colour: see
 //! [`escaped`].
 
 mod list;
@@ -62,10 +62,10 @@ pub(crate) enum Format {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     pub(crate) format: Format,
-    /// Colours and other marks for people.
+    /// Whether to use colours and other terminal styling.
     pub(crate) color: bool,
     pub(crate) is_terminal: bool,
-    /// Data are followed by other answers: the next one begins a line.
+    /// Whether to end znode data with a newline, because the output of other commands follows it.
     pub(super) ends_lines: bool,
 }
 
@@ -86,7 +86,7 @@ impl Output {
         }
     }
 
-    /// A list: a table, one value, or lines with tabs between the cells.
+    /// Prints a list as a table, CSV, a JSON or YAML value, or tab-separated lines.
     pub(crate) fn rows<T: Row>(&self, rows: &[T]) -> Result<(), Failure> {
         match self.format {
             Format::Table => print::text(&table::render(rows, self.color)),
@@ -101,24 +101,24 @@ impl Output {
         }
     }
 
-    /// A table as [`Output::rows`] has it for people: nothing if it has no rows.
+    /// Renders the table that [`Output::rows`] prints in table format. The result is empty if there are no rows.
     pub(crate) fn table<T: Row>(&self, rows: &[T]) -> String {
         table::render(rows, self.color)
     }
 
-    /// Names or paths, a line each: as they are for programs, and for people as text.
+    /// Prints names or paths, one per line: verbatim for programs, and escaped for people.
     pub(crate) fn lines(&self, heading: &str, lines: &[String]) -> Result<(), Failure> {
         let mut list = self.list(heading);
         list.add(lines)?;
         list.end()
     }
 
-    /// The same, some at a time.
+    /// Like `lines`, but accepts the lines in batches.
     pub(crate) fn list<'a>(&self, heading: &'a str) -> List<'a> {
         List::new(*self, heading)
     }
 
-    /// A script takes the text as it is. On a terminal it stays text.
+    /// Escapes `text` on a terminal, unless the format is raw. Scripts get it verbatim.
     pub(crate) fn plain<'a>(&self, text: &'a str) -> Cow<'a, str> {
         match self.is_terminal && self.format != Format::Raw {
             true => escaped(text),
@@ -126,7 +126,7 @@ impl Output {
         }
     }
 
-    /// One thing with several properties: a line for each.
+    /// Prints a record, one line per property.
     pub(crate) fn record(&self, record: &impl Serialize) -> Result<(), Failure> {
         if let Format::Json | Format::Yaml = self.format {
             return self.value(record);
@@ -154,8 +154,8 @@ impl Output {
         }
     }
 
-    /// The next of what never ends: one line each, at once. `text` is for people. A reader that has gone away ends
-    /// the command.
+    /// Prints and flushes one event of an unbounded stream. `text` is the human-readable form. Fails if the reader has
+    /// closed the pipe, which ends the command.
     pub(crate) fn event(&self, event: &impl Serialize, text: &str) -> Result<(), Failure> {
         match self.format {
             Format::Json => {
@@ -170,7 +170,7 @@ impl Output {
         }
     }
 
-    /// A line that says what was done, such as the path of a new znode. `value` is for programs.
+    /// Prints the result of an action, such as the path of a new znode: `value` in JSON and YAML, otherwise `text`.
     pub(crate) fn done(&self, value: &impl Serialize, text: &str) -> Result<(), Failure> {
         match self.format {
             Format::Json | Format::Yaml => self.value(value),
@@ -178,7 +178,7 @@ impl Output {
         }
     }
 
-    /// A znode's data: as they are, but on a terminal, where they stay text and end with their line.
+    /// Prints a znode's data verbatim. On a terminal, unless the format is raw, it is escaped and ends with a newline.
     pub(crate) fn data(&self, data: &[u8]) -> Result<(), Failure> {
         match self.is_terminal && self.format != Format::Raw {
             true => print::out(|out| writeln!(out, "{}", data_text(data))),
@@ -195,7 +195,7 @@ impl Output {
     pub(crate) fn value(&self, value: &impl Serialize) -> Result<(), Failure> {
         let text = match self.format {
             Format::Yaml => yaml(value)?,
-            // In the order of the fields.
+            // Serialized directly, to preserve the field order.
             _ => serde_json::to_string_pretty(value).or_fail(Exit::Other)? + "\n",
         };
         print::text(&text)

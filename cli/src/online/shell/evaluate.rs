@@ -1,4 +1,4 @@
-//! What a line of the shell does.
+//! Evaluates one line of shell input.
 
 use clap::error::ErrorKind;
 use clap::{Command, FromArgMatches, Subcommand};
@@ -18,7 +18,7 @@ use crate::{Exit, Failure};
 /// What to do after a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// The next one.
+    /// Continue with the next line. Holds the exit code of this one.
     Line(Exit),
     Quit,
 }
@@ -26,7 +26,7 @@ pub(super) enum Next {
 pub(super) struct Session {
     /// `None` after `close`.
     cli: Option<Cli>,
-    /// What it was started with, to connect again.
+    /// The options that the shell was started with, used to reconnect.
     first: Cli,
     printer: Printer,
     watches: Watches,
@@ -38,7 +38,7 @@ pub(super) struct Session {
 enum Verb {
     #[command(flatten)]
     Shared(verbs::Verb),
-    // On the command line it is a verb of `check`.
+    // On the command line, this is a subcommand of `check`.
     Perf(Perf),
     Contexts(Contexts),
 }
@@ -52,7 +52,7 @@ pub(super) fn command() -> Command {
     command.mut_subcommands(with_shared::<output::Wanted>)
 }
 
-/// Whether a line is better forgotten.
+/// Returns true if the line may contain credentials and must be kept out of the history.
 pub(super) fn holds_a_secret(line: &str) -> bool {
     let line = line.to_lowercase();
     line.contains("addauth") || line.contains("--auth") || line.contains("acl digest")
@@ -119,7 +119,7 @@ impl Session {
             return match understood {
                 Line::Builtin(Builtin::Quit) => Ok(Next::Quit),
                 Line::Builtin(Builtin::Redo { number }) => {
-                    // It is not itself what is to be done again.
+                    // Keep the `redo` line itself out of the history.
                     self.history.pop();
                     let earlier = number.checked_sub(1).and_then(|at| self.history.get(at));
                     line = earlier.cloned().ok_or_else(|| {
@@ -130,7 +130,7 @@ impl Session {
                 Line::Builtin(builtin) => self.builtin(builtin).await.map(Next::Line),
                 Line::Command(words) => self.command(&words).await.map(Next::Line),
                 Line::Watched(words, path) => {
-                    // First the watch, so that nothing is missed in between.
+                    // Set the watch before the read, so that no change in between is missed.
                     let client = self.session()?.client().await?.clone();
                     let watched = self.watches.once(&client, &path).await;
                     let exit = self.command(&words).await?;
@@ -177,7 +177,7 @@ impl Session {
                     None => self.first.again(),
                     Some(server) => self.first.at(server)?,
                 };
-                // The old one stays if there is no new one.
+                // Connect first, so that the old session survives a failure.
                 next.client().await?;
                 self.end_session().await;
                 self.cli = Some(next);
@@ -239,7 +239,7 @@ impl Session {
                 print::out(|out| writeln!(out, "quorate {}", env!("CARGO_PKG_VERSION")))?;
             }
             Builtin::Help { command } => self.help(command.as_deref())?,
-            // `evaluate` has taken them.
+            // `evaluate` handles these.
             Builtin::Quit | Builtin::Redo { .. } => {}
         }
         Ok(Exit::Graceful)
@@ -304,7 +304,7 @@ impl Session {
     }
 }
 
-/// clap's first paragraph and its tip, as a line.
+/// Converts a clap error into a one-line usage failure: its first paragraph and its tip.
 fn refusal(words: &[String], error: &clap::Error) -> Failure {
     let name = words.first().map_or("", String::as_str);
     let text = crate::one_line_of(error);

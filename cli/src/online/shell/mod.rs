@@ -1,7 +1,7 @@
-//! `quorate shell`: one session, many commands. It takes those of the command line and those of zkCli.
+//! `quorate shell`: runs many commands in one session. Accepts both Quorate's commands and zkCli's.
 //!
-//! On a terminal it has a history and completes what is begun. Fed by a pipe it is a script, which ends at the
-//! first command that fails, with its exit code.
+//! On a terminal, the shell offers history and completion. Piped input runs as a script, which stops at the first
+//! failed command and exits with that command's code.
 
 mod complete;
 mod evaluate;
@@ -20,7 +20,7 @@ use super::signals::Signals;
 use crate::print;
 use crate::{Exit, Failure, OrFail as _};
 
-/// Tells people something between two lines.
+/// Prints an asynchronous message, such as a watch event, between input lines.
 type Printer = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Start an interactive shell that also accepts zkCli commands
@@ -53,16 +53,16 @@ pub(super) async fn run(cli: &Cli, given: &Shell) -> Result<Exit, Failure> {
     done.map(|()| script.first_failure.unwrap_or(Exit::Graceful))
 }
 
-/// The next line of standard input, which may take long to come.
+/// Reads the next line of standard input, which may block indefinitely.
 async fn next_line() -> Result<Option<String>, Failure> {
     let read = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
     let line = read.map_err(io::Error::other).and_then(|line| line);
     let line = line.map_err(|error| failure!(Other: "standard input: {error}"))?;
-    // Editors of Windows begin files with a mark.
+    // Windows editors may start a file with a byte order mark.
     Ok(line.map(|line| line.trim_start_matches('\u{feff}').to_owned()))
 }
 
-/// Lines that nobody types.
+/// A non-interactive shell, which runs lines from `--command` or standard input.
 struct Script {
     cli: Cli,
     shell: Session,
@@ -86,7 +86,7 @@ impl Script {
         })
     }
 
-    /// Those of standard input, if none are given.
+    /// Runs the given lines, or the lines of standard input if `given` is `None`.
     async fn run_all(&mut self, given: Option<Vec<String>>) -> Result<(), Failure> {
         let mut given = given.map(Vec::into_iter);
         loop {
@@ -112,7 +112,7 @@ impl Script {
             Ok(Next::Quit) => return Ok(std::ops::ControlFlow::Break(())),
             Ok(Next::Line(Exit::Graceful)) => return Ok(std::ops::ControlFlow::Continue(())),
             Ok(Next::Line(exit)) => exit,
-            // Nobody reads on.
+            // The reader of standard output has closed the pipe.
             Err(failure) if failure.message.is_empty() => return Err(failure),
             Err(mut failure) => {
                 failure.message = format!("line {}: {}", self.line, failure.message);

@@ -1,18 +1,18 @@
-//! zkCli's commands, as people type them from memory, in the words of ours.
+//! Translates zkCli commands into Quorate commands.
 //!
-//! Its one-letter options become our long ones, and what older versions took by position, such as the version
-//! behind `set /a data 3`, is understood as well. A command that is not zkCli's stays as it is.
+//! zkCli's one-letter options become long options. The positional arguments of older versions, such as the version in
+//! `set /a data 3`, are accepted too. Other commands pass through unchanged.
 
 use std::time::Duration;
 
-/// What a line asks for.
+/// A parsed line of shell input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    /// A command of the command line.
+    /// A command that also exists on the command line.
     Command(Vec<String>),
-    /// The same, and then the next change of the path is told.
+    /// A command, plus a one-shot watch that reports the next change of the path.
     Watched(Vec<String>, String),
-    /// What only a shell has.
+    /// A command that exists only in the shell.
     Builtin(Builtin),
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Reconfigure {
     pub(super) version: Option<i64>,
 }
 
-/// Understands a line that is not empty.
+/// Parses a line. `words` must not be empty.
 pub(super) fn understand(words: Vec<String>) -> Result<Line, String> {
     let mut given = Given::new(words);
     let name = given.name.clone();
@@ -99,7 +99,7 @@ pub(super) fn understand(words: Vec<String>) -> Result<Line, String> {
     Ok(Line::Builtin(builtin))
 }
 
-/// What was typed, less what has been understood.
+/// A command name and the arguments that have not been consumed yet.
 struct Given {
     name: String,
     words: Vec<String>,
@@ -133,13 +133,13 @@ impl Given {
         }
     }
 
-    /// Takes a flag away, and says whether it was there.
+    /// Removes a flag, and returns whether it was present.
     fn flag(&mut self, flag: &str) -> bool {
         let at = self.words.iter().position(|word| word == flag);
         at.map(|at| self.words.remove(at)).is_some()
     }
 
-    /// Takes an option away, with its value.
+    /// Removes an option and returns its value.
     fn option(&mut self, option: &str) -> Option<String> {
         let at = self.words.iter().position(|word| word == option)?;
         if at + 1 == self.words.len() {
@@ -149,7 +149,7 @@ impl Given {
         Some(self.words.remove(at))
     }
 
-    /// Takes away what stands behind the first `count` words that are no options.
+    /// Removes and returns the positional argument that follows the first `count` of them.
     fn beyond(&mut self, count: usize) -> Option<String> {
         let mut places = (0..self.words.len()).filter(|&at| !self.words[at].starts_with('-'));
         let at = places.nth(count)?;
@@ -161,7 +161,7 @@ impl Given {
         path.cloned().unwrap_or_else(|| "/".to_owned())
     }
 
-    /// One of ours, with zkCli's options as ours.
+    /// Builds the equivalent Quorate command, translating zkCli's options.
     fn command(mut self) -> Line {
         let mut ours: Vec<String> = Vec::new();
         let mut watched = false;
@@ -252,7 +252,7 @@ impl Given {
         ];
         self.rename(&options, ours);
         if let Some(ttl) = self.option("-t") {
-            // zkCli's are milliseconds.
+            // zkCli's TTL is in milliseconds.
             let ttl = match ttl.parse() {
                 Ok(ms) => humantime::format_duration(Duration::from_millis(ms))
                     .to_string()
@@ -282,7 +282,7 @@ impl Given {
         }
     }
 
-    /// `get /a true`, and `get /a watch`, of ZooKeeper 3.4.
+    /// Removes the watch argument of ZooKeeper 3.4 (`get /a true`, `get /a watch`), and returns whether it was present.
     fn old_watch(&mut self) -> bool {
         let last = self.words.last().map(String::as_str);
         let is_watch = self.words.len() > 1 && matches!(last, Some("true" | "watch" | "1"));
@@ -292,7 +292,7 @@ impl Given {
         is_watch
     }
 
-    /// `setAcl /a world:anyone:r,digest:..` has the entries in one word, ours in several.
+    /// Splits the comma-separated entries of `setAcl /a world:anyone:r,digest:..` into one argument each.
     fn split_acl(&mut self) {
         let all = std::mem::take(&mut self.words);
         for word in all {
@@ -322,7 +322,7 @@ impl Given {
         };
         let mut leaving = list(self.option("-remove"));
         let mut joining = list(self.option("-add"));
-        // Several of them may have an option each.
+        // Both options may be repeated.
         while let Some(more) = self.option("-remove") {
             leaving.extend(list(Some(more)));
         }
@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_zkcli_takes_is_understood_as_it_means_it() {
+    fn zkcli_commands_translate_to_quorate_commands() {
         for (typed, expected) in [
             ("ls /", "ls /"),
             ("ls -R /a", "ls --recursive /a"),
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_may_be_asked_for_in_the_old_way_and_in_the_new_one() {
+    fn old_and_new_watch_syntax_are_accepted() {
         for typed in ["get -w /a", "get /a watch", "get /a true"] {
             let line = understand(words(typed).expect("whole words"));
             let expected = Line::Watched(vec!["get".to_owned(), "/a".to_owned()], "/a".to_owned());

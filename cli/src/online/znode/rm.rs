@@ -7,12 +7,12 @@ use crate::online::lock::scan::{Scan, scan};
 use crate::online::verb::*;
 use crate::shared::progress;
 
-/// What servers need for themselves.
+/// The system znodes, which cannot be deleted.
 const SYSTEM: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
 
 /// Znodes of each subtree that are remembered, to report what a failed delete has deleted.
 const INSPECTED_MAX: usize = 20_000;
-/// Paths in a warning or an error.
+/// The maximum number of paths listed in a warning or an error.
 const NAMED_MAX: usize = 5;
 
 /// Delete znodes
@@ -94,7 +94,7 @@ pub(crate) async fn run(cli: &Cli, given: &Rm) -> Result<(), Failure> {
     conclude(failures)
 }
 
-/// A line for each that failed, as `rm` has it; the rest is done.
+/// Reports one line per failed path, like `rm`, with the exit code of the first failure.
 fn conclude(mut failures: Vec<Failure>) -> Result<(), Failure> {
     let Some(mut last) = failures.pop() else {
         return Ok(());
@@ -118,7 +118,7 @@ pub(in crate::online) fn refuse_system(client: &Client, path: &str) -> Result<()
     Err(failure!(Usage: "cannot delete {path}: {why}"))
 }
 
-/// Each with the number of znodes below it.
+/// Returns each path with its number of descendants.
 async fn count<'a>(
     client: &Client,
     paths: &'a [String],
@@ -131,7 +131,7 @@ async fn count<'a>(
             Err(error) if if_exists && error.is(Reason::NoNode) => {}
             Err(error) if error.is(Reason::NoNode) => {
                 let mut failure = explained(client, error).await;
-                // They were to be deleted, not counted.
+                // Name the operation that the user requested, not the count that precedes it.
                 failure.message = failure.message.replacen("count below", "delete", 1);
                 return Err(failure);
             }
@@ -165,7 +165,7 @@ async fn inspect(
             could overlap with the current one: {}; stop their clients first, or pass --break-locks",
             escaped(&some_of(found.locks.iter().map(String::as_str)))),
         ),
-        // The delete reports what is wrong.
+        // The delete itself will report the error.
         Err(error) if break_locks || error.is(Reason::NoNode) => Ok(Scan::default()),
         Err(error) => {
             let mut failure = Failure::from(error);

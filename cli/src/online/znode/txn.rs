@@ -87,7 +87,7 @@ struct Value {
 
 pub(crate) async fn run(cli: &Cli, given: &Txn) -> Result<(), Failure> {
     let lines = lines(cli, given)?;
-    // All of them before a session begins.
+    // Parse every operation before opening a session.
     let mut parsed = Vec::with_capacity(lines.len());
     for (place, line) in &lines {
         let operation = parse(cli, line);
@@ -136,7 +136,7 @@ fn decode(bytes: &[u8]) -> Result<String, encoding::EncodingError> {
     Ok(text)
 }
 
-/// Each with where it stands.
+/// Returns the operations, each with its position for error messages. Skips blank lines and comments.
 fn lines(cli: &Cli, given: &Txn) -> Result<Vec<(String, String)>, Failure> {
     let (what, lines): (_, Vec<String>) = if given.operations.is_empty() {
         let file = Data {
@@ -192,7 +192,7 @@ fn parse(cli: &Cli, line: &str) -> Result<Change, Failure> {
 }
 
 impl Change {
-    /// What is done, and to which znode.
+    /// Returns the operation's name and path.
     fn target(&self) -> (&'static str, &str) {
         match &self.operation {
             Operation::Create { path, .. } => ("create", path),
@@ -219,7 +219,7 @@ impl Change {
         }
     }
 
-    /// With the options of the create that was added last.
+    /// Applies the options to the create that was added last.
     fn add_create(&self, mut all: Transaction, kind: &Kind) -> Transaction {
         if kind.sequential {
             all = all.sequential();
@@ -244,7 +244,7 @@ fn value(done: &Done, change: &Change) -> Value {
         Done::Set(stat) => (path, Some(*stat)),
         _ => (path, None),
     };
-    // Servers before 3.8.4 do not tell that of a new znode here.
+    // Servers before 3.8.4 do not return the stat of a znode created in a transaction.
     let stat = stat.filter(|stat| stat.czxid.0 != 0);
     Value {
         operation,
@@ -257,7 +257,7 @@ fn at(place: &str, line: &str, why: &Failure) -> Failure {
     failure!((why.exit): "txn: {place}, {}: {}: nothing was changed", escaped(line), why.message)
 }
 
-/// Which operation stood in the way of the others.
+/// Builds a failure that names the operation that aborted the transaction.
 async fn refusal(client: &Client, lines: &[(String, String)], error: Error) -> Failure {
     let failed = error.target().index().and_then(|index| lines.get(index));
     let (Some((place, line)), Some(reason)) = (failed, error.reason()) else {

@@ -1,4 +1,4 @@
-//! `quorate acl`: who may do what with a znode.
+//! `quorate acl`: shows and changes a znode's access control list.
 
 mod digest;
 mod entry;
@@ -12,9 +12,9 @@ use crate::online::is_system;
 use crate::online::verb::*;
 use crate::shared::lines::entry_text;
 
-/// Writes under way at a time.
+/// The maximum number of writes in flight.
 const PIPELINED: usize = 256;
-/// Others may change the same ACL meanwhile.
+/// The maximum number of attempts to change an ACL that other clients change concurrently.
 const ATTEMPTS: usize = 16;
 
 const ENTRIES: &str = "SCHEME:ID:PERMISSIONS, as in zkCli. Permissions: r (read), w (write), c (create children), d \
@@ -132,7 +132,8 @@ async fn set(cli: &Cli, given: &Set) -> Result<(), Failure> {
 
 async fn set_below(client: &Client, path: &str, acl: &[AclEntry]) -> Result<(), Failure> {
     let mut all = asked(client, client.list_recursive(path)).await?;
-    // The servers' own znodes only if they are named: `config` refuses, and the rest would stay as it is.
+    // Skip system znodes unless `path` is one: `/zookeeper/config` rejects the change, which would leave the remaining
+    // znodes unchanged.
     if !is_system(client, path) {
         all.retain(|it| !is_system(client, it));
     }
@@ -143,7 +144,7 @@ async fn set_below(client: &Client, path: &str, acl: &[AclEntry]) -> Result<(), 
             .collect();
         for set in sets {
             match set.await {
-                // Gone meanwhile.
+                // The znode was deleted after the listing.
                 Err(error) if error.is(Reason::NoNode) => {}
                 Err(error) => {
                     if all.len() > 1 {
@@ -158,7 +159,7 @@ async fn set_below(client: &Client, path: &str, acl: &[AclEntry]) -> Result<(), 
     Ok(())
 }
 
-/// Replaces the ACL by what `change` makes of it, whatever others do to it meanwhile.
+/// Applies `change` to the ACL with compare-and-set, retrying after concurrent changes.
 async fn change(
     cli: &Cli,
     path: &str,
@@ -185,7 +186,7 @@ async fn change(
     }
 }
 
-/// Without an `a` nobody can ever change the ACL again.
+/// Asks for confirmation if no entry grants `a`, because only a superuser could then change the ACL again.
 fn allow_lock_out(cli: &Cli, path: &str, acl: &[AclEntry]) -> Result<(), Failure> {
     if acl.iter().any(|entry| entry.perms.intersects(Perms::ADMIN)) {
         return Ok(());
@@ -209,7 +210,8 @@ fn add(mut acl: Vec<AclEntry>, more: &[AclEntry]) -> Vec<AclEntry> {
     acl
 }
 
-/// Each of `gone` is somebody, and what is taken away. A user of `digest` may stand without the hash.
+/// Removes permissions from `acl`. Each item of `gone` is an identity and the permissions that it loses. A `digest`
+/// user may be given without the hash.
 fn take_away(mut acl: Vec<AclEntry>, gone: &[(String, Perms)]) -> Result<Vec<AclEntry>, Failure> {
     for (identity, perms) in gone {
         let mut is_there = false;
@@ -218,7 +220,7 @@ fn take_away(mut acl: Vec<AclEntry>, gone: &[(String, Perms)]) -> Result<Vec<Acl
             let id = entry.id.as_deref().unwrap_or_default();
             let is_user = entry.grantee().0 == "digest";
             let whole = format!("{scheme}:{id}");
-            // Who is taken away is so whether the entry is inherited or not.
+            // An identity matches its entries with and without the `inherit:` prefix.
             let plain = whole.strip_prefix("inherit:").unwrap_or(&whole);
             let rest = whole
                 .strip_prefix(identity.as_str())
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn permissions_are_added_and_taken_away_by_identity() {
+    fn permissions_are_added_and_removed_by_identity() {
         let old = acl(&["world:anyone:r", "ip:10.0.0.1:cdrwa"]);
         let new = add(old.clone(), &acl(&["world:anyone:w", "ip:10.0.0.2:r"]));
         assert_eq!(

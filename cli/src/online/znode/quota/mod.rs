@@ -1,4 +1,4 @@
-//! `quorate quota`: bounds for subtrees, as ZooKeeper keeps them.
+//! `quorate quota`: limits on subtrees, stored in ZooKeeper's format.
 
 mod limits;
 
@@ -11,10 +11,10 @@ use crate::online::is_system;
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
-/// Below it each znode that has a quota is named again, with two children.
+/// The path of each znode with a quota is mirrored below this znode, with the children `LIMITS` and `USED`.
 const TOP: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
-/// The servers keep it up to date.
+/// The child that holds the current usage, which the servers maintain.
 const USED: &str = "zookeeper_stats";
 
 /// Show or set quotas on subtrees
@@ -89,7 +89,7 @@ pub(crate) struct Gone {
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Verb) -> Result<(), Failure> {
-    // Quotas stand beside the part of the tree that the connect string may name.
+    // Quotas are stored outside any chroot in the connect string.
     let client = &cli.client().await?.at_root();
     let has_hard_limit = match given {
         Verb::Get { path: None } => list(cli, client).await?.iter().any(Quota::is_hard),
@@ -148,7 +148,8 @@ struct Line<'a> {
 columns!(Line<'_>: |it| "PATH" => it.path, "OF" => it.of, "USED" => it.usage.used, "LIMIT" => cell(&it.usage.limit),
     "HARD LIMIT" => cell(&it.usage.hard_limit));
 
-/// Where the quota of a znode is. Those of the root and of the servers' own znodes have never counted.
+/// Returns the path where a znode's quota is stored. Fails for the root and system znodes, whose quotas have never had
+/// any effect.
 async fn quota_path(cli: &Cli, path: &str) -> Result<String, Failure> {
     let client = cli.client().await?;
     let absolute = client.chroot().absolute(path);
@@ -240,7 +241,7 @@ async fn get(cli: &Cli, client: &Client, path: &str) -> Result<Quota, Failure> {
     Err(failure!(NotFound: "quota get {}: no quota is set on this znode{counted}", escaped(path)))
 }
 
-/// All of the part of the tree that can be seen.
+/// Shows and returns all quotas within the chroot.
 async fn list(cli: &Cli, client: &Client) -> Result<Vec<Quota>, Failure> {
     let mut quotas = Vec::new();
     for top in tops_below(client, TOP).await? {
@@ -255,7 +256,7 @@ async fn list(cli: &Cli, client: &Client) -> Result<Vec<Quota>, Failure> {
     Ok(quotas)
 }
 
-/// The znodes below this one that have limits.
+/// Returns the quota znodes at or below `top` that have limits.
 async fn tops_below(client: &Client, top: &str) -> Result<Vec<String>, Error> {
     let all = match client.list_recursive(top).await {
         Err(error) if error.is(Reason::NoNode) => return Ok(Vec::new()),
@@ -267,7 +268,7 @@ async fn tops_below(client: &Client, top: &str) -> Result<Vec<String>, Error> {
     Ok(tops.map(str::to_owned).collect())
 }
 
-/// The znode above the one of this quota that has limits.
+/// Returns the nearest ancestor that has a quota, given the quota path `top`.
 async fn with_quota_above(client: &Client, top: &str) -> Result<Option<String>, Error> {
     let mut above = top;
     while let Some((parent, _)) = above.rsplit_once('/')
@@ -295,7 +296,7 @@ async fn set(
         return Err(super::missing(client, "quota set", &top[TOP.len()..]).await);
     }
     let limits_path = format!("{top}/{LIMITS}");
-    // The servers count for the nearest quota alone, so zkCli does not allow one below another, either.
+    // The servers count usage only towards the nearest quota, so nested quotas are rejected, as in zkCli.
     let below = tops_below(client, top)
         .await?
         .into_iter()
@@ -321,7 +322,7 @@ async fn set(
             Err(error) if error.is(Reason::NoNode) => {
                 client.ensure_path(top).await?;
                 let limits = Limits::default().with(changes).to_string();
-                // The servers count once both are there.
+                // The servers start counting once both znodes exist.
                 let create = client
                     .transaction()
                     .create(&limits_path, limits)
@@ -336,7 +337,8 @@ async fn set(
     }
 }
 
-/// Somebody else was faster. What is left of another quota would be found again and again.
+/// Returns true if the operation that failed created the limits znode: another client created it first, so a retry can
+/// succeed. A leftover usage znode would fail every retry.
 fn is_limits(error: &Error) -> bool {
     error.target().index() == Some(0)
 }
@@ -367,7 +369,7 @@ async fn remove(
             done => done?,
         }
     }
-    // What stood there only for this one.
+    // Delete the quota znode and the ancestors that existed only for it.
     let mut empty = top;
     while empty != TOP {
         match client.delete(empty).await {
