@@ -1,4 +1,4 @@
-//! The options of a client. Contradictions are refused here, before anything is sent.
+//! The client builder. Conflicting options are rejected here, before anything is sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,18 +30,18 @@ use crate::session::ticket::SessionTicket;
 #[cfg(feature = "tls")]
 use crate::tls::TlsOptions;
 
-/// Asked of the server, which may grant another one (between 2 and 20 of its ticks).
+/// The default session timeout to request. The server may grant a different one (between 2 and 20 of its ticks).
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many times the largest request an answer may have, unless the builder is told otherwise.
+/// The default response size limit, as a multiple of the request size limit.
 const REPLY_FRAMES: usize = 8;
 const REPLY_BYTES_MIN: usize = 1 << 20;
-/// Below this, a lost packet costs the session.
+/// With a shorter timeout, one lost packet expires the session.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(100);
-/// The longest timeout that the protocol has room for.
+/// The longest timeout that the protocol can encode.
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
-/// For the first connection.
+/// The default timeout for the first connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The least a frame limit can be: a name, an ACL and their headers.
+/// The smallest valid frame limit: enough for a name, an ACL and their headers.
 const FRAME_BYTES_MIN: usize = 1024;
 
 /// An error from creating or connecting a client.
@@ -81,7 +81,7 @@ pub enum ConnectError {
     Chroot(#[source] Error),
 }
 
-/// Prepares a new session: until this is done, the client is of no use.
+/// Checks that the server accepted the credentials and creates the chroot, before the client is handed to the caller.
 async fn prepare(
     client: &Client,
     proves_something: bool,
@@ -89,7 +89,7 @@ async fn prepare(
 ) -> Result<(), ConnectError> {
     let root = client.at_root();
     if proves_something {
-        // Its answer comes after that to our credentials.
+        // Responses arrive in order, so this one follows the response to the credentials.
         match root.exists("/").await {
             Err(Error::AuthFailed { .. }) => return Err(ConnectError::AuthFailed),
             Err(Error::NotLetIn { fault, .. }) => return Err(ConnectError::NotLetIn(fault)),
@@ -389,7 +389,7 @@ impl ClientBuilder {
                 return Err(client.no_server(began.elapsed()));
             }
         }
-        // A server may grant a session and then be silent.
+        // A server may grant a session and then stop responding.
         let prepared = prepare(&client, proves_something, create_chroot);
         let rest = timeout.saturating_sub(began.elapsed());
         match tokio::time::timeout(rest, prepared).await {
@@ -557,7 +557,8 @@ impl ClientBuilder {
     }
 }
 
-/// Apart from `connect`, whose body is compiled by each crate that awaits it: a session's task is large.
+/// Spawns the session task. The task is large, so it is kept out of `connect`, whose body is compiled by each crate
+/// that awaits it.
 #[inline(never)]
 fn spawn(process: &Process, task: Task, timeout: Duration) {
     process.spawn_session(task.run(), timeout);

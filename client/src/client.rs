@@ -1,4 +1,4 @@
-//! The client's handle, which services clone and make requests with.
+//! The cloneable client handle through which applications issue requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,7 +50,7 @@ impl Drop for Unfinished {
     }
 }
 
-/// Ends the session, also if the caller of `close` does not wait.
+/// Closes the session even if the caller drops the future of `close`.
 struct CloseWhenDropped<'a>(&'a Shared);
 
 impl Drop for CloseWhenDropped<'_> {
@@ -59,7 +59,7 @@ impl Drop for CloseWhenDropped<'_> {
     }
 }
 
-/// Ends the session with its last owner.
+/// Closes the session when the last clone of the client is dropped.
 #[derive(Debug)]
 struct Handle {
     shared: Arc<Shared>,
@@ -182,8 +182,7 @@ impl Client {
         }
     }
 
-    /// Waits until there is no hope for a session: each host has failed for a reason that lasts, or with `refusal` for
-    /// any that is one of TLS.
+    /// Waits until every host has failed for a permanent reason. With `refusal`, any TLS rejection also counts.
     pub(crate) async fn wait_until_refused(&self, hosts: &[Host], refusal: bool) {
         let mut failures = self.shared().failures.subscribe();
         let ends =
@@ -192,7 +191,7 @@ impl Client {
             let by = |host: &Host| failures.iter().any(|it| it.host == *host && ends(it));
             hosts.iter().all(by)
         };
-        // The sender is ours: it does not go away.
+        // This cannot fail, because the client owns the sender.
         let _ = failures.wait_for(is_refused).await;
     }
 
@@ -344,7 +343,7 @@ impl Client {
     /// Waits until [`Client::is_closing`] is true. Cancel safe.
     pub async fn closing(&self) {
         let mut keepers = self.shared().keepers.subscribe();
-        // The sender is ours.
+        // This cannot fail, because the client owns the sender.
         let _ = keepers.wait_for(|keepers| keepers.is_closing).await;
     }
 
@@ -378,7 +377,7 @@ impl Client {
         self.shared().abandon_callers_futures().await;
         let mut unfinished = self.shared().unfinished.subscribe();
         tokio::select! {
-            // The sender is ours.
+            // This cannot fail, because the client owns the sender.
             _ = unfinished.wait_for(|count| *count == 0) => {}
             () = self.wait_until_over() => {}
             () = tokio::time::sleep(self.session_timeout()) => {}
@@ -399,7 +398,7 @@ impl Client {
 
     async fn wait_until_over(&self) {
         let mut states = self.shared().states.clone();
-        // It fails when there will be no other state.
+        // An error means that the session task has exited, so the state is final.
         states
             .wait_for(|state| *state == SessionState::Closed)
             .await
@@ -636,7 +635,7 @@ impl Client {
         Transaction::new(self)
     }
 
-    // The rest.
+    // Identities and membership.
 
     /// Lists the connection's authenticated identities as `(scheme, user)` pairs. With Apache
     /// ZooKeeper, requires version 3.7 or later.

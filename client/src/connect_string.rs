@@ -1,8 +1,8 @@
 //! Connection strings: `zk1:2181,zk2,[::1]:2182/app/x`.
 //!
-//! The form is that of ZooKeeper's own clients. Input that those would guess at (an IPv6 address
-//! without brackets, a name left out between two commas) is refused here, with the part and the
-//! reason, before anything is resolved. Whether a name exists is not known here.
+//! The format is that of ZooKeeper's own clients. Ambiguous input that they would guess at (an IPv6
+//! address without brackets, a missing name between two commas) is rejected, with the offending
+//! part and the reason. Parsing does not resolve names.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -38,7 +38,7 @@ const NAME_BYTES_MAX: usize = 255;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectString {
-    /// At least one; none twice.
+    /// Never empty, and without duplicates.
     hosts: Vec<Host>,
     chroot: Chroot,
 }
@@ -46,7 +46,7 @@ pub struct ConnectString {
 /// A server to connect to, by name or address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Host {
-    /// In small letters; an IPv6 address stands here without its brackets.
+    /// In lower case. An IPv6 address is stored without its brackets.
     name: String,
     /// Never 0.
     port: u16,
@@ -199,7 +199,7 @@ impl FromStr for ConnectString {
     type Err = ConnectStringError;
 
     fn from_str(text: &str) -> Result<Self, ConnectStringError> {
-        // At the end only of the hosts: a path may end with a space.
+        // Trim only the start here: the chroot may end with a space.
         let text = text.trim_start();
         if let Some((scheme, _)) = text.split_once("://")
             && !scheme.contains(['/', ',', '@'])
@@ -286,7 +286,7 @@ impl fmt::Display for Host {
     }
 }
 
-/// Splits the text in the brackets from the port behind them.
+/// Splits a bracketed address from the port that follows it.
 fn split_brackets(text: &str, position: usize) -> Result<(&str, Option<&str>), ConnectStringError> {
     let split = text
         .strip_prefix('[')
@@ -319,7 +319,7 @@ fn split_name(text: &str, position: usize) -> Result<(&str, Option<&str>), Conne
     }
 }
 
-/// In the one form that an address is written in, so that the same one is recognised.
+/// Parses an IPv6 address into its canonical form, so that duplicates compare equal.
 fn parse_ipv6(text: &str, position: usize) -> Result<String, ConnectStringError> {
     let no_address = || ConnectStringError::Ipv6 {
         position,
@@ -345,7 +345,7 @@ fn parse_ipv6(text: &str, position: usize) -> Result<String, ConnectStringError>
     }
 }
 
-/// In small letters: names differ in nothing else.
+/// Validates a host name and converts it to lower case, because names are case-insensitive.
 fn parse_name(name: &str, position: usize) -> Result<String, ConnectStringError> {
     if name.is_empty() {
         return Err(ConnectStringError::EmptyHost { position });
@@ -372,7 +372,7 @@ fn parse_name(name: &str, position: usize) -> Result<String, ConnectStringError>
 }
 
 fn parse_port(text: &str, host: &str, position: usize) -> Result<u16, ConnectStringError> {
-    // `parse` alone would take "+2181" as well.
+    // `parse` alone would also accept "+2181".
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
     match text.parse() {
         Ok(port) if digits && port != 0 => Ok(port),
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_ports_and_the_chroot_are_told_apart() {
+    fn hosts_ports_and_chroot_are_parsed() {
         let parsed = parse("zk1:2181,zk2,[::1]:2182,[fe80::1%eth0],10.0.0.1:1/app/x");
         let hosts: Vec<(&str, u16)> = parsed
             .hosts()
@@ -424,13 +424,13 @@ mod tests {
     }
 
     #[test]
-    fn spaces_around_commas_and_ends_are_no_part_of_a_host() {
+    fn whitespace_around_hosts_is_ignored() {
         assert_eq!(parse(" zk1:1 ,\tzk2:2 /app"), parse("zk1:1,zk2:2/app"));
         assert_eq!(parse("zk1\n"), parse("zk1"));
         assert_eq!(parse("zk1/app ").chroot().as_str(), "/app ");
     }
 
-    /// ZooKeeper's own parser takes a lone slash for no chroot.
+    /// ZooKeeper's own parser also treats a lone slash as no chroot.
     #[test]
     fn a_lone_slash_is_no_chroot() {
         assert_eq!(parse("zk1/"), parse("zk1"));
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_given_twice_is_one() {
+    fn duplicate_hosts_are_merged() {
         let parsed = parse("zk1,ZK1:2181,zk2,zk1:2182,[0:0::1],[::1]:2181");
         assert_eq!(parsed.to_string(), "zk1:2181,zk2:2181,zk1:2182,[::1]:2181");
     }
@@ -451,14 +451,14 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_host_is_refused_by_its_position() {
+    fn an_empty_host_is_rejected_with_its_position() {
         for (text, position) in [(",", 1), ("zk1,", 2), ("zk1,,zk2", 2), ("zk1, :2181", 2)] {
             assert_eq!(refused(text), ConnectStringError::EmptyHost { position });
         }
     }
 
     #[test]
-    fn a_port_that_is_none_is_refused_with_what_stood_there() {
+    fn an_invalid_port_is_rejected_and_quoted() {
         for port in ["0", "65536", "-1", "+1", "x", "", "21.81", "٢"] {
             assert_eq!(
                 refused(&format!("zk1,zk2:{port}/app")),
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_address_without_brackets_is_not_guessed_at() {
+    fn an_ipv6_address_without_brackets_is_rejected() {
         assert!(matches!(
             refused("zk1,::1"),
             ConnectStringError::BareIpv6 { position: 2, .. }
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn characters_that_no_name_has_are_refused() {
+    fn invalid_host_names_are_rejected() {
         assert!(matches!(
             refused("zk1,zk*"),
             ConnectStringError::Character {
@@ -576,7 +576,7 @@ mod tests {
             refused("zk1,user:secret@zk2:2181"),
             ConnectStringError::UserInfo { position: 2 }
         );
-        // In a chroot it is a character like any other.
+        // In a chroot, `@` is an ordinary character.
         assert_eq!(parse("zk1/a@b").chroot().as_str(), "/a@b");
     }
 
@@ -614,7 +614,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_shown_is_read_as_the_same(
+        fn valid_connect_strings_round_trip_through_display(
             hosts in proptest::collection::vec(any_host(), 1..6),
             chroot in "(/[a-z@:,\\[ äé.-]{1,3}[x ]){0,3}",
         ) {
@@ -623,13 +623,13 @@ mod tests {
         }
 
         #[test]
-        fn no_text_at_all_causes_a_panic(text in "\\PC{0,40}") {
+        fn arbitrary_input_does_not_panic(text in "\\PC{0,40}") {
             let _ = text.parse::<ConnectString>();
         }
 
-        /// The characters that mean something, in any order.
+        /// Generates arbitrary sequences of the syntactically significant characters.
         #[test]
-        fn what_is_taken_is_read_again_as_the_same(text in "[a1:\\[\\],/@%. ]{0,12}") {
+        fn any_accepted_input_round_trips_through_display(text in "[a1:\\[\\],/@%. ]{0,12}") {
             if let Ok(parsed) = text.parse::<ConnectString>() {
                 prop_assert!(!parsed.hosts().is_empty());
                 prop_assert!(parsed.hosts().iter().all(|host| host.port() != 0));

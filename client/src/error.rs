@@ -1,8 +1,7 @@
 //! Errors of requests: the cause, and whether the request was applied.
 //!
-//! Every error names the operation and the path, and inside a transaction the place of the
-//! operation that failed. [`Error::outcome`] is the question that matters after a failed write: was
-//! it applied?
+//! Every error names the operation and the path and, in a transaction, the index of the failed operation. After a
+//! failed write, [`Error::outcome`] reports whether the write was applied.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ pub struct Target {
     operation: &'static str,
     path: Arc<str>,
     index: Option<usize>,
-    /// Whether it changes anything.
+    /// Whether the operation modifies state.
     is_write: bool,
 }
 
@@ -83,7 +82,7 @@ impl fmt::Debug for Target {
     }
 }
 
-/// The reason, in words. For a create, the missing znode is the parent.
+/// Describes why a request was rejected. For a create, the missing znode is the parent.
 fn refusal(target: &Target, reason: Reason) -> String {
     match reason {
         Reason::NoNode if target.operation == "create" => {
@@ -109,7 +108,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// For labels of metrics and fields of spans.
+    /// Returns the value used in metric labels and span fields.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::NotApplied => "not_applied",
@@ -417,7 +416,7 @@ impl Error {
             | Self::AuthFailed { sent, .. }
             | Self::NotLetIn { sent, .. }
             | Self::Closed { sent, .. } => *sent,
-            // An answer without an error came.
+            // The server reported success, although its response was malformed.
             Self::BadAnswer { .. } => return Outcome::Applied,
         };
         if unknown && self.target().is_write() {
@@ -440,7 +439,7 @@ impl Error {
         }
     }
 
-    /// The same, of a request that had been made before with an outcome that is unknown.
+    /// Marks this error as the failure of a retry whose earlier attempt has an unknown outcome.
     pub(crate) fn after_unknown(mut self) -> Self {
         match &mut self {
             Self::Refused { repeated, .. } => *repeated = true,
@@ -461,8 +460,8 @@ impl Error {
         self
     }
 
-    /// Whether the request was refused for what the tree is like. Programs ask for that on purpose: to look whether a
-    /// znode exists, to create it unless it does, to write unless another was faster.
+    /// Returns true if the request was rejected because of the tree's state. Programs provoke such errors on purpose:
+    /// to check whether a znode exists, to create it if absent, or to compare and set.
     pub(crate) fn is_unmet_condition(&self) -> bool {
         matches!(
             self,
@@ -532,14 +531,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_that_nothing_happened_unless_the_server_does_not_know() {
+    fn a_rejected_write_is_not_applied_unless_the_cause_is_a_fault_or_unknown() {
         assert_eq!(refused(Reason::BadVersion).outcome(), Outcome::NotApplied);
         assert_eq!(refused(Reason::ServerFault).outcome(), Outcome::Unknown);
         assert_eq!(refused(Reason::Other(-4)).outcome(), Outcome::Unknown);
     }
 
     #[test]
-    fn what_is_not_known_of_the_first_time_is_not_known_by_the_second() {
+    fn an_unknown_outcome_stays_unknown_after_a_failed_retry() {
         let target = Target::write("set", "/a");
         let waited = Duration::from_secs(1);
         let errors = [
@@ -565,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_names_operation_path_and_place() {
+    fn the_message_names_operation_path_and_index() {
         let error = Error::Refused {
             target: Target::write("set", "/a").at(2),
             reason: Reason::BadVersion,
@@ -578,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_session_says_what_begins_another() {
+    fn the_expiry_message_explains_how_to_start_a_new_session() {
         let error = Error::SessionExpired {
             target: Target::read("exists", "/locks/x"),
             sent: false,

@@ -1,7 +1,7 @@
 //! Entry points for fuzzing: a session between callers and a server that may send anything.
 //!
-//! Works as the session's task does, without the task: bytes and times go in, and the callers'
-//! answers come out. No part of the public interface.
+//! Drives the session core synchronously, as the session task would: bytes and times go in, and
+//! responses to the callers come out. Not part of the public API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub enum RequestKind {
 }
 
 impl Bench {
-    /// A client that has sent nothing yet, with room for a few requests only.
+    /// Creates a client that has sent nothing yet and has capacity for only a few requests.
     #[must_use]
     pub fn new() -> Self {
         let queue = Arc::new(RequestQueue::new(Limits {
@@ -290,7 +290,7 @@ impl Bench {
                 self.core.write_close(&mut self.out);
             }
         }
-        // Whatever is sent is a frame, and so is all of it.
+        // The output must consist of complete frames only.
         let mut rest = &self.out[..];
         while let Some((length, after)) = rest.split_first_chunk::<4>() {
             let length =
@@ -309,12 +309,13 @@ impl Bench {
     pub fn finish(mut self) {
         self.core.over(Over::Closed, false);
         self.send();
-        // Neither forgotten nor dropped without an answer.
+        // Every request must have a result: none may be left pending or dropped.
         for mut reply in self.replies {
             reply.try_recv().expect("callers are told").ok();
         }
-        // An authentication during a lost connection is repeated on the next one; and a watch that
-        // was never registered has no events.
+        // These channels may be closed without a result, but must not be pending. An authentication
+        // during a lost connection is repeated on the next one, and a watch that was never
+        // registered has no events.
         for mut proof in self.proofs {
             assert_ne!(proof.try_recv().err(), Some(TryRecvError::Empty));
         }

@@ -1,7 +1,7 @@
-//! Logging in by SASL: who it is, and what to answer to a server's challenges.
+//! SASL login: the credentials, and the responses to a server's challenges.
 //!
-//! [`Conversation`] is given tokens and gives tokens; `dial/login.rs` moves them. No password is in any debug output,
-//! error or log.
+//! [`Conversation`] consumes and produces tokens; `dial/login.rs` does the I/O. Passwords never appear in debug output,
+//! errors or logs.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -14,9 +14,10 @@ use quorate_protocol::sasl::SERVICE;
 use quorate_protocol::sasl::digest_md5::{self, Directives, Exchange, Side, hashed_form, quoted};
 use quorate_protocol::sasl::scram::{self, HASH_BYTES, Keys, escaped, hmac_sha256, xor};
 
-/// The header of SCRAM's first message: no channel binding, and nobody else to be taken for.
+/// The header of SCRAM's first message: no channel binding and no authorization identity.
 const SCRAM_HEADER: &str = "n,,";
-/// A server could have a client compute for hours otherwise. This is some ten milliseconds.
+/// The highest SCRAM iteration count accepted, which takes on the order of ten milliseconds. Without a limit, a server
+/// could make the client compute for hours.
 const ITERATIONS_MAX: u32 = 100_000;
 
 /// The credentials for [`ClientBuilder::sasl`](crate::ClientBuilder::sasl). `Debug` does not show the password.
@@ -156,7 +157,7 @@ pub enum LoginFault {
     KerberosUnproved,
 }
 
-/// What comes next.
+/// The next step of a login.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Send(Vec<u8>),
@@ -167,9 +168,9 @@ pub(crate) enum Next {
 /// One password login on one connection.
 pub(crate) struct Conversation<'a> {
     login: &'a Password,
-    /// New each time, of letters and digits.
+    /// Alphanumeric, and fresh for each login.
     nonce: String,
-    /// The proof that the server has to give; `None` before its challenge.
+    /// The proof expected from the server, or `None` until its challenge has arrived.
     due: Option<String>,
 }
 
@@ -190,7 +191,7 @@ impl<'a> Conversation<'a> {
         }
     }
 
-    /// What to make of the server's next token. `None`: the server has said no, or nothing.
+    /// Processes the server's next token. `None` is a null token: a rejection, or no challenge at all.
     pub(crate) fn next(&mut self, token: Option<&[u8]>) -> Result<Next, LoginFault> {
         match (&self.due, token) {
             (None, None) => Err(LoginFault::NoUsers),
@@ -203,14 +204,15 @@ impl<'a> Conversation<'a> {
                 self.due = Some(due);
                 Ok(Next::Send(answer.into_bytes()))
             }
-            // It may let the client stay as nobody (allowSaslFailedClients), who asked for something else.
+            // With `allowSaslFailedClients`, the server may keep the client connected but unauthenticated, which is not
+            // what the caller requested.
             (Some(_), None) => Err(LoginFault::WrongPassword),
             (Some(due), Some(proof)) if due.as_bytes() == proof.trim_ascii() => Ok(Next::Done),
             (Some(_), Some(_)) => Err(LoginFault::Unproved),
         }
     }
 
-    /// The server has refused the last token.
+    /// Returns the fault to report when the server has rejected the last token.
     pub(crate) fn refused(&self) -> LoginFault {
         match self.due {
             None => LoginFault::MechanismRefused,
@@ -218,7 +220,7 @@ impl<'a> Conversation<'a> {
         }
     }
 
-    /// The answer to a challenge, and what the server has to say to that.
+    /// Returns the response to a challenge, and the proof that the server must send in return.
     fn answer_digest(&self, challenge: &[u8]) -> Option<(String, String)> {
         let challenge = Directives::parse(challenge)?;
         let text = |key| std::str::from_utf8(challenge.get(key)?).ok();
@@ -228,7 +230,7 @@ impl<'a> Conversation<'a> {
             return None;
         }
         let Password { user, password, .. } = self.login;
-        // Whatever the host is called.
+        // The URI does not depend on the host name.
         let uri = format!("{SERVICE}/{}", digest_md5::REALM);
         let exchange = Exchange {
             nonce: nonce.as_bytes(),
@@ -264,7 +266,7 @@ impl<'a> Conversation<'a> {
         let nonce = parts.next()?.strip_prefix("r=")?;
         let salt = STANDARD.decode(parts.next()?.strip_prefix("s=")?).ok()?;
         let iterations: NonZeroU32 = parts.next()?.strip_prefix("i=")?.parse().ok()?;
-        // Otherwise it is the answer to somebody else.
+        // The server's nonce must extend the client's, or the challenge belongs to another login.
         let is_ours = nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce);
         if !is_ours || iterations.get() > ITERATIONS_MAX {
             return None;
@@ -301,7 +303,7 @@ mod tests {
 
     /// RFC 7677, section 3.
     #[test]
-    fn the_exchange_of_the_standard_is_reproduced() {
+    fn scram_reproduces_the_rfc_7677_example() {
         let login = SaslLogin::scram_sha_256("user", "pencil");
         let mut talk = conversation(&login);
         assert_eq!(talk.begin(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_in_which_a_login_fails_is_told_from_the_others() {
+    fn each_login_failure_has_its_own_fault() {
         let challenge =
             b"realm=\"zk-sasl-md5\",nonce=\"x\",qop=\"auth\",charset=utf-8,algorithm=md5-sess";
         let login = SaslLogin::digest_md5("a\"b", "secret");
@@ -340,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_cannot_have_a_client_compute_for_hours_nor_answer_somebody_else() {
+    fn scram_rejects_invalid_iteration_counts_and_foreign_nonces() {
         let login = SaslLogin::scram_sha_256("user", "pencil");
         for challenge in [
             "r=rOprNGfwEbeRWgbNEkqOx,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4000000000",

@@ -1,10 +1,9 @@
-//! TLS by rustls, from PEM files or bytes.
+//! TLS with rustls, configured from PEM files or bytes.
 //!
-//! Faults in them are reported when the options are made, with the file and the reason. Later
-//! the files are read again for each connection: renewed ones are in force from then on, and bad
-//! ones change nothing but a line in the log. No private key, and no text of a file that may hold
-//! one, is ever shown. Every connection is verified anew: there is no resumption of TLS sessions,
-//! which would outlive the certificates that they were agreed on with.
+//! Invalid input is reported when the options are built, with the file and the reason. The files are then re-read for
+//! each connection: renewed files take effect, and invalid ones only log a warning. Private keys, and the contents of
+//! files that may hold one, are never shown. TLS session resumption is disabled, because a resumed session could
+//! outlive the certificates that it was negotiated with.
 
 mod error;
 mod pem;
@@ -64,12 +63,12 @@ struct Shared {
     state: Mutex<State>,
 }
 
-/// Where everything comes from.
+/// The sources and settings from which the TLS configuration is built.
 #[derive(Debug)]
 struct Recipe {
     trust: Vec<PemSource>,
     client: Option<ClientSources>,
-    /// Instead of the name of the host.
+    /// Overrides the host name in certificate verification.
     server_name: Option<ServerName<'static>>,
     any_host_name: bool,
     not_safe: Unsafe,
@@ -81,14 +80,14 @@ struct ClientSources {
     key: PemSource,
 }
 
-/// The configuration in force.
+/// The active configuration.
 struct State {
     config: Arc<ClientConfig>,
     /// The contents that `config` was made from.
     contents: Contents,
-    /// When they hold a better certificate of the client, as that becomes valid: seconds since 1970.
+    /// When a better client certificate in `contents` becomes valid, in seconds since the Unix epoch.
     better_from: Option<i64>,
-    /// Why the files last could not be used; so that it is logged once and not at each attempt.
+    /// The last reload error, kept so that it is logged once and not on every attempt.
     trouble: Option<String>,
 }
 
@@ -124,7 +123,7 @@ impl TlsOptions {
         )
     }
 
-    /// Agrees on TLS with the server at `host`, over a fresh connection.
+    /// Performs the TLS handshake with the server at `host`, over a new connection.
     pub(crate) async fn connect<T: Connection>(
         &self,
         host: &Host,
@@ -147,7 +146,7 @@ impl TlsOptions {
         })
     }
 
-    /// The TLS fault behind an error of a connection, if there is one.
+    /// Extracts the TLS fault from a connection's I/O error, if there is one.
     pub(crate) fn fault(&self, error: &io::Error) -> Option<TlsFault> {
         let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
         Some(error::fault(inner, self.shared.recipe.client.is_some()))
@@ -161,14 +160,14 @@ impl TlsOptions {
         let shared = Arc::clone(&self.shared);
         match spawn_blocking(move || shared.reload()).await {
             Ok(config) => config,
-            // The runtime ends, and this connection with it.
+            // The runtime is shutting down, which also ends this connection.
             Err(_) => self.shared.in_force(),
         }
     }
 }
 
 impl TlsOptionsBuilder {
-    /// Trusts no authority yet, so it is not public.
+    /// Private, because the result trusts no CA yet.
     fn empty() -> Self {
         Self {
             trust: Vec::new(),
@@ -279,10 +278,10 @@ impl Shared {
         Arc::clone(&self.state.lock().config)
     }
 
-    /// Brings what is in force up to date with the files. Blocks on reading them, and on others
-    /// who do: not for a thread of the runtime.
+    /// Re-reads the files and updates the active configuration. Blocks on file I/O and on concurrent reloads, so it
+    /// must not run on a runtime worker thread.
     fn reload(&self) -> Arc<ClientConfig> {
-        // Under the lock, so that the contents read last are those in force in the end.
+        // Read under the lock, so that an older read cannot overwrite a newer one.
         let mut state = self.state.lock();
         let has_better = state.better_from.is_some_and(|from| from <= now());
         let renewed = self.recipe.read().and_then(|contents| {
@@ -344,7 +343,7 @@ impl Recipe {
         }
         let trust = Arc::new(Trust::new(trusted, self.not_safe));
         let hosts = Hosts::new(trust, !self.any_host_name);
-        // Ours alone, whatever the process has installed for others.
+        // Use an explicit crypto provider, regardless of the process-wide default.
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("the provider has the default protocol versions")
@@ -378,7 +377,7 @@ impl ClientSources {
                 certificate: self.certificate.clone(),
                 key: self.key.clone(),
             },
-            // The certificates have been read before.
+            // The certificates were validated above, so the key must be at fault.
             Unusable::UnsupportedKey | Unusable::BadCertificate => {
                 TlsOptionsError::UnsupportedKey {
                     file: self.key.clone(),
@@ -388,7 +387,7 @@ impl ClientSources {
     }
 }
 
-/// All certificates of a text, each of which can be read.
+/// Returns all certificates in a PEM text, after checking that each one parses.
 fn certificates(
     role: PemRole,
     source: &PemSource,
@@ -405,20 +404,20 @@ fn certificates(
     Ok(all)
 }
 
-/// Seconds since 1970, as the TLS library has them.
+/// Returns the seconds since the Unix epoch, on the TLS library's clock.
 fn now() -> i64 {
     i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX)
 }
 
 fn server_name_of(host: &Host) -> Result<ServerName<'static>, TlsFault> {
-    // The zone of an address (fe80::1%eth0) is this machine's business.
+    // The zone of an address (fe80::1%eth0) is local to this machine, so certificates do not include it.
     let name = host.name().split('%').next().unwrap_or_default();
     ServerName::try_from(name.to_owned()).map_err(|_| TlsFault::BadServerName {
         name: name.to_owned(),
     })
 }
 
-/// Where things come from, and nothing of what they are.
+/// Shows the sources of certificates and keys, never their contents.
 impl fmt::Debug for TlsOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let recipe = &self.shared.recipe;

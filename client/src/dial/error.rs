@@ -1,7 +1,7 @@
 //! Errors of connecting to a server.
 //!
-//! Each text says what was seen, and where something can be done about it, what. None holds a
-//! secret: bytes that the peer sent are shown, bytes that we sent are not.
+//! Each message states what was observed and, where possible, the remedy. Messages contain no secrets: they may show
+//! bytes received from the peer, but never bytes that the client sent.
 
 use std::fmt;
 use std::io;
@@ -13,7 +13,7 @@ use quorate_protocol::jute;
 use crate::connect_string::Host;
 use crate::sasl::LoginFault;
 
-/// The most bytes of an unknown peer's answer that are shown.
+/// The maximum number of bytes shown from an unrecognized response.
 const SHOWN_BYTES_MAX: usize = 40;
 
 /// Why an attempt to connect to a server failed.
@@ -140,9 +140,11 @@ pub enum DialError {
 }
 
 impl DialError {
-    /// Whether it stays like this until somebody changes a certificate or a setting here or there. Not so while
-    /// certificates are renewed one server after the other, or clocks are not set yet: servers that do not believe this
-    /// client may learn of its authority, and a certificate that is not valid yet will be.
+    /// Returns true if the error persists until an operator changes a certificate or setting on the client or server.
+    ///
+    /// Errors that can occur during a rolling certificate renewal or before clocks are synchronized do not count: a
+    /// server that rejects this client may come to trust its CA, and a certificate that is not valid yet will become
+    /// valid.
     pub(crate) fn is_lasting(&self) -> bool {
         match self {
             Self::Tls { fault, .. } => matches!(
@@ -168,7 +170,7 @@ impl DialError {
         let Self::Tls { fault, .. } = self else {
             return false;
         };
-        // These may pass by themselves.
+        // These faults may be transient.
         !matches!(
             fault,
             TlsFault::Closed | TlsFault::Alert { .. } | TlsFault::Failed { .. }
@@ -176,7 +178,7 @@ impl DialError {
     }
 }
 
-/// A host and its address, which may be the same.
+/// Displays a host and its address, or only the address if they are the same.
 struct At<'a>(&'a Host, &'a SocketAddr);
 
 impl fmt::Display for At<'_> {
@@ -190,7 +192,7 @@ impl fmt::Display for At<'_> {
     }
 }
 
-/// "before responding", or how far it came.
+/// Displays how much of the response had arrived when the connection closed.
 struct Before(usize);
 
 impl fmt::Display for Before {
@@ -269,7 +271,7 @@ pub enum Stranger {
 }
 
 impl Stranger {
-    /// Told by its first bytes; four are enough for those that have a name.
+    /// Classifies a peer by the first bytes of its response. Four bytes are enough for the known protocols.
     pub(super) fn of(bytes: &[u8]) -> Self {
         let shown = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
         match bytes {
@@ -413,7 +415,7 @@ impl fmt::Display for Ago {
     }
 }
 
-/// Whether the peer ended the connection, by whatever way there is.
+/// Returns true if the error means that the peer closed or reset the connection.
 pub(crate) fn is_end(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -429,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stranger_is_told_by_its_first_bytes() {
+    fn a_foreign_protocol_is_identified_by_its_first_bytes() {
         assert_eq!(Stranger::of(b"HTTP/1.1 400 Bad"), Stranger::Http);
         assert_eq!(Stranger::of(b"HTTP"), Stranger::Http);
         assert_eq!(Stranger::of(b"SSH-2.0-OpenSSH"), Stranger::Ssh);
@@ -449,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_talkative_stranger_is_not_repeated_at_length() {
+    fn a_long_foreign_response_is_truncated_in_the_message() {
         assert!(Stranger::of(&[b'x'; 5000]).to_string().len() < 200);
         assert!(Stranger::of(&[0xff; 5000]).to_string().len() < 200);
     }

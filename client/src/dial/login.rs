@@ -1,4 +1,4 @@
-//! The login that comes before everything else on a connection.
+//! The SASL login, which precedes all other requests on a connection.
 
 use std::net::SocketAddr;
 #[cfg(feature = "kerberos")]
@@ -21,10 +21,10 @@ use crate::sasl::{Conversation, LoginFault, Method, Next, Password, SaslLogin};
 
 /// The length of a reply header on the wire.
 const HEADER_BYTES: usize = 16;
-/// Room for what ZooKeeper puts around a token.
+/// The largest token, plus an allowance for ZooKeeper's framing.
 const FRAME_BYTES_MAX: usize = TOKEN_BYTES_MAX + 1024;
 
-/// Who logs in on every connection.
+/// The credentials used to log in on every connection.
 pub(crate) enum Login {
     Password(Password, Randomness),
     #[cfg(feature = "kerberos")]
@@ -44,7 +44,7 @@ pub(super) trait Exchange: Send {
     /// Takes the server's next token, which may be null.
     fn next(&mut self, token: Option<&[u8]>) -> Result<Next, LoginFault>;
 
-    /// The server has rejected the last token.
+    /// Returns the fault to report when the server has rejected the last token.
     fn refused(&self) -> LoginFault;
 }
 
@@ -76,7 +76,8 @@ impl Login {
         }
     }
 
-    /// Runs before a session is requested, so that a client without a ticket leaves none behind.
+    /// Prepares a login. Runs before a session is requested, so that a client that cannot obtain a Kerberos ticket
+    /// leaves no session behind.
     #[cfg_attr(
         not(feature = "kerberos"),
         expect(unused_variables, reason = "only tickets depend on the host")
@@ -95,8 +96,8 @@ impl Login {
 }
 
 impl Prepared<'_> {
-    /// Logs in on a connection that has a session, and on which nothing else was asked. `input` is what was read and not
-    /// looked at.
+    /// Logs in on a connection that has a session but has sent no other request. `input` holds bytes that were read but
+    /// not yet parsed.
     pub(super) async fn log_in(
         self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -110,7 +111,7 @@ impl Prepared<'_> {
             let mut frame = BytesMut::new();
             let written = write_token(&mut frame, xid, token);
             written.map_err(|error| Broken::Known(DialError::Request(error)))?;
-            // A server that closes may have said why before.
+            // Read even if the send fails: the server may have sent its reason before closing.
             let sent = send(stream, &frame).await;
             let Some(frame) = read_frame(stream, input).await? else {
                 sent?;
@@ -152,7 +153,7 @@ async fn read_frame(
     }
 }
 
-/// The header and the token of an answer. A refusal may have no token.
+/// Decodes the header and token of a response. A rejection may have no token.
 fn answer_in(frame: &[u8]) -> Option<(ReplyHeader, Option<Bytes>)> {
     let (header, body) = frame.split_at_checked(HEADER_BYTES)?;
     let header: ReplyHeader = jute::decode(header).ok()?;

@@ -24,7 +24,7 @@ pub struct Process(Option<Arc<Mutex<Standstill>>>);
 #[derive(Default)]
 struct Standstill {
     is_frozen: bool,
-    /// Tasks that were to run meanwhile, in the order in which they were woken.
+    /// The tasks that were polled while the process was frozen, in the order in which they were woken.
     parked: Vec<Waker>,
 }
 
@@ -84,7 +84,7 @@ impl Process {
         F: Future<Output: Send> + Send + 'static,
     {
         match &self.0 {
-            // As it is: a wrapper would take room in each of many clients.
+            // Spawn the task unwrapped: a wrapper would cost memory in each of many clients.
             None => tokio::spawn(task),
             Some(_) => tokio::spawn(self.adopt(task)),
         }
@@ -131,7 +131,7 @@ impl Process {
         }
     }
 
-    /// Whether the process is frozen; if so, the caller is woken when it goes on.
+    /// Returns true if the process is frozen, in which case the calling task is woken when it thaws.
     fn parks(&self, context: &Context<'_>) -> bool {
         let Some(standstill) = &self.0 else {
             return false;
@@ -155,7 +155,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
-    async fn a_frozen_process_does_nothing_until_it_is_thawed_and_then_goes_on_in_the_present() {
+    async fn a_frozen_process_pauses_its_tasks_while_time_advances() {
         let process = Process::simulated();
         let began = Instant::now();
         let task = process.spawn(async move {
@@ -164,7 +164,7 @@ mod tests {
             sleep(SECOND).await;
             (first, began.elapsed())
         });
-        // It begins to wait before it is stopped.
+        // Let the task start its sleep before the freeze.
         tokio::task::yield_now().await;
         process.freeze();
         sleep(10 * SECOND).await;
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_machines_own_process_cannot_be_frozen() {
+    async fn the_system_process_cannot_be_frozen() {
         let process = Process::system();
         process.freeze();
         assert!(!process.is_frozen());

@@ -1,7 +1,7 @@
-//! The client's events, for the crate `metrics` and what it exports to: Prometheus, for one.
+//! Reports client events to the `metrics` crate, and through it to exporters such as Prometheus.
 //!
-//! Names and labels are an interface, as dashboards and alerts go by them. No label holds a path or an address: there are
-//! as many series for a million znodes as for one.
+//! Metric names and labels are a stable interface, because dashboards and alerts depend on them. No label contains a
+//! path or an address, so the number of series does not grow with the number of znodes.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl MetricsEmitter {
         describe_counter!(DISCONNECTS, "Connections that were lost");
         describe_counter!(EXPIRED, "Sessions that have expired");
         describe_counter!(FAILURES, "Attempts to connect that have failed");
-        // A rate over something that was never there is no rate.
+        // Start each series at zero: a rate cannot be computed over a series that is absent.
         for name in [DISCONNECTS, EXPIRED, FAILURES] {
             counter!(name).increment(0);
         }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn prometheus_sees_what_the_client_does() {
+    fn client_events_are_exported_to_prometheus() {
         let recorder = PrometheusBuilder::new().build_recorder();
         ::metrics::with_local_recorder(&recorder, || {
             let session = SessionId::new(1).expect("not zero");

@@ -88,7 +88,7 @@ impl Retry {
     }
 }
 
-/// Pauses between attempts without a limit.
+/// Exponential backoff for an unlimited number of attempts.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     randomness: Randomness,
@@ -112,7 +112,7 @@ impl Backoff {
     }
 }
 
-/// Waits for so long, less up to a half at random: clients that failed together should not retry
+/// Sleeps for `span`, shortened by a random jitter of up to half, so that clients that failed together do not retry
 /// together.
 async fn pause(randomness: &Randomness, span: Duration) {
     tokio::time::sleep(randomness.shorten(span)).await;
@@ -128,7 +128,7 @@ pub(crate) struct Policy {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Wait {
-    /// As long as the session may live without a connection.
+    /// Wait for up to the session timeout.
     #[default]
     SessionTimeout,
     FailFast,
@@ -145,7 +145,7 @@ pub(crate) struct Prepared {
 
 pub(crate) type Decode<T> = fn(Answer, &Client) -> Result<T, String>;
 
-/// An operation, as far as it is not the same for all.
+/// The operation-specific part of a request: building it and decoding its response.
 pub(crate) trait Prepare {
     type Output: Send + 'static;
 
@@ -154,7 +154,7 @@ pub(crate) trait Prepare {
     fn decode(answer: Answer, client: &Client) -> Result<Self::Output, String>;
 }
 
-/// The methods that all operations have.
+/// Implements the methods that all operations share.
 macro_rules! operation {
     ($name:ident, $output:ty) => {
         impl $name {
@@ -215,7 +215,7 @@ macro_rules! operation {
     };
 }
 
-/// [`Retry`], for operations that can be made again.
+/// Adds a method that sets a [`Retry`] policy, for operations that can be retried.
 macro_rules! retried {
     ($name:ident) => {
         impl $name {
@@ -253,7 +253,7 @@ struct Waiting<T> {
     receiver: oneshot::Receiver<Result<Answer, Error>>,
     parked: Option<Arc<Parked>>,
     made: Instant,
-    /// From then on until it is answered or dropped.
+    /// Lasts from `made` until the response arrives or the request is dropped.
     span: Span,
     decode: Decode<T>,
     output: PhantomData<fn() -> T>,
@@ -309,20 +309,20 @@ impl<T> Waiting<T> {
                 })
             }
             Ok(Err(error)) => Err(error),
-            // The task ended without a word: the runtime is being shut down.
+            // The session task dropped the sender, which means that the runtime is shutting down.
             Err(_) => Err(Error::Closed {
                 target: target(),
                 sent: true,
             }),
         };
-        // It ends here, and not when the answer is dropped.
+        // End the span now, not when this future is dropped.
         let span = std::mem::replace(&mut self.span, Span::none());
         if let Err(error) = &result {
             tracing::debug!(%error, "request failed");
             if let Error::Refused { reason, .. } = error {
                 span.record("db.response.status_code", debug(reason));
             }
-            // To OpenTelemetry, "not found" is no error where a program only looks whether something exists.
+            // By OpenTelemetry's conventions, "not found" is not an error if the program only checks for existence.
             if !error.is_unmet_condition() {
                 span.record("otel.status_code", "ERROR");
                 span.record("otel.status_description", display(error));
@@ -348,7 +348,7 @@ impl<T> Drop for Waiting<T> {
     }
 }
 
-/// Sends an operation, and with a retry policy again.
+/// Sends an operation, and retries it if `policy` has a retry policy.
 pub(crate) fn send<P: Prepare>(operation: &P, client: &Client, policy: Policy) -> Sent<P::Output> {
     let prepared = match operation.prepare(client) {
         Ok(prepared) => prepared,
@@ -413,7 +413,7 @@ pub(crate) fn send_once<T>(
         return Sent::failed(Error::BadAnswer { target, what });
     }
     let limit = client.frame_bytes_max();
-    // With the header in front of it.
+    // Include the 8-byte request header.
     let length = body.len() + 8;
     if length > limit {
         return Sent::failed(Error::TooLarge {
@@ -426,7 +426,7 @@ pub(crate) fn send_once<T>(
     let wait_limit = match policy.wait {
         Wait::SessionTimeout => Some(client.session_timeout()),
         Wait::FailFast => None,
-        // No clock has room for `Duration::MAX`.
+        // Adding `Duration::MAX` to an instant would overflow.
         Wait::For(limit) => Some(limit.min(FAR)),
     };
     let span = span(&target);
@@ -457,7 +457,8 @@ pub(crate) fn send_once<T>(
     }
 }
 
-/// With OpenTelemetry's names for a client's call of a database. Costs next to nothing unless somebody wants it.
+/// Creates a request span with OpenTelemetry's attribute names for database clients. It costs almost nothing unless a
+/// subscriber enables it.
 fn span(target: &Target) -> Span {
     tracing::debug_span!(
         target: "quorate_client::request",
@@ -474,7 +475,7 @@ fn span(target: &Target) -> Span {
     )
 }
 
-/// The path on the wire, or what is wrong with it.
+/// Validates `path` and returns it as it is sent, with the chroot prepended.
 pub(crate) fn absolute(client: &Client, target: &Target, path: &str) -> Result<String, Error> {
     ZnodePath::check(path).map_err(|source| invalid_path(target, source))?;
     Ok(client.chroot().absolute(path).into_owned())
@@ -487,12 +488,12 @@ pub(crate) fn invalid_path(target: &Target, source: PathError) -> Error {
     }
 }
 
-/// Decodes a whole answer.
+/// Decodes a whole response body.
 pub(crate) fn decoded<T: serde::de::DeserializeOwned>(answer: &Answer) -> Result<T, String> {
     jute::decode(&answer.body).map_err(|error| error.to_string())
 }
 
-/// Data and stat, the data without copying.
+/// Decodes a znode's data and stat, without copying the data.
 pub(crate) fn data_and_stat(mut body: Bytes) -> Result<(Option<Bytes>, Stat), String> {
     const CUT_OFF: &str = "the response is truncated";
     let length = body.try_get_i32().map_err(|_| CUT_OFF)?;

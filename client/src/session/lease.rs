@@ -1,20 +1,20 @@
 //! The lease: the time until which the session is certain to be alive.
 //!
-//! A session ends when the leader has heard nothing of it for its timeout. So it is alive for one
-//! timeout after a moment of which we know that the leader heard of us then or later. Such a moment
-//! is the sending of a request whose answer proves that:
+//! A session expires when the leader has not heard from it for one timeout. It is therefore alive for one timeout after
+//! any instant at or after which the leader is known to have heard from the client. The send time of a request is such
+//! an instant if a response proves it:
 //!
-//! - Quorate acknowledges a ping only when the leader has counted it, so the ping's own sending.
-//! - A server of Apache ZooKeeper answers pings by itself, and tells its leader at the leader's next
-//!   ping, every half tick. The answer to a `sync` shows that the leader could be reached after it
-//!   was sent, so what was sent half a tick or more before that has been told. A timeout is two ticks
-//!   or more, so a quarter of it is enough: what counts is the last request sent that much earlier.
+//! - Quorate acknowledges a ping only after the leader has counted it, so the ping's own send time counts.
+//! - An Apache ZooKeeper server answers pings locally, and reports them to its leader at the leader's next ping, every
+//!   half tick. The response to a `sync` shows that the leader was reachable after the `sync` was sent, so every
+//!   request sent at least half a tick earlier has been reported. A timeout is at least two ticks, so a quarter of it
+//!   is a safe margin: the last request sent that much earlier counts.
 //! - A deposed ZooKeeper leader still answers a `sync` and resumes sessions. While a lock is in use, only a write
 //!   shows that the leader could be reached, and a resumption counts only once a later response has shown that.
 //!
-//! Moments are on a clock that goes on while the machine sleeps: a laptop's lid must not make a lease
-//! longer. That is `CLOCK_BOOTTIME` on Linux, and the monotonic clock on macOS and Windows, by what their
-//! manuals say. A client may have another clock ([`crate::environment::Clock`]).
+//! Instants are on a clock that keeps running while the machine is suspended, so that a suspend cannot extend a lease.
+//! According to the platforms' manuals, that is `CLOCK_BOOTTIME` on Linux and the monotonic clock on macOS and Windows.
+//! A client may use another clock ([`crate::environment::Clock`]).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,11 +25,10 @@ use tokio::time::Instant;
 
 use crate::platform::since_boot;
 
-/// Sendings remembered until a proof covers them: two thirds of a timeout, however busy the client
-/// is. Only one that is a quarter older than a proof counts.
+/// The number of send times kept until a proof covers them. They span two thirds of the timeout, however busy the
+/// client is. Only a send time that precedes a proof by a quarter of the timeout counts.
 const SENT_MAX: usize = 16;
-/// A request that is sent within this part of the timeout after a remembered one need not be
-/// remembered.
+/// A send time within `timeout / SENT_PARTS` of the last recorded one is not recorded.
 const SENT_PARTS: u32 = 24;
 
 /// An instant on a client's lease clock.
@@ -42,12 +41,12 @@ pub struct LeaseInstant(Moment);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Moment {
-    /// Since the machine was started.
+    /// The time since boot.
     Boot(Duration),
     Tokio(Instant),
 }
 
-/// Added to a moment where no clock has room for more.
+/// Stands in for a duration that would overflow an instant.
 pub(crate) const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
 impl LeaseInstant {
@@ -75,7 +74,7 @@ impl LeaseInstant {
             (Moment::Tokio(this), Moment::Tokio(earlier)) => {
                 this.saturating_duration_since(earlier)
             }
-            // Of two clocks: nothing is certain.
+            // Instants from different clocks are not comparable, so no time is guaranteed.
             _ => Duration::ZERO,
         }
     }
@@ -101,8 +100,8 @@ impl LeaseInstant {
     }
 }
 
-/// The lease, as the session's task publishes it. The session is in it: a holder in one session
-/// must not take the lease of the next for its own.
+/// The lease, as the session task publishes it. It includes the session id, so that a lock holder cannot mistake the
+/// next session's lease for its own.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseCell(Mutex<Option<(SessionId, LeaseInstant)>>);
 
@@ -116,19 +115,19 @@ impl LeaseCell {
     }
 }
 
-/// Computes the deadline.
+/// Computes the lease deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     timeout: Duration,
     /// When requests were sent, in order.
     sent: VecDeque<LeaseInstant>,
     proven: Option<LeaseInstant>,
-    /// The timeout and the sending of a handshake that awaits its confirmation.
+    /// The granted timeout and the send time of a handshake that is not confirmed yet.
     resumed: Option<(Duration, LeaseInstant)>,
 }
 
 impl Lease {
-    /// A session was granted or resumed: the leader took part in it, after the request was sent.
+    /// Records that a session was granted or resumed, which involved the leader at some time after `sent`.
     pub(crate) fn attached(&mut self, timeout: Duration, sent: LeaseInstant) {
         self.timeout = timeout;
         self.resumed = None;
@@ -159,7 +158,7 @@ impl Lease {
         self.sent.clear();
     }
 
-    /// The server counts something sent now as a sign of life.
+    /// Records the send time of a request, which the server counts as a heartbeat.
     pub(crate) fn sent(&mut self, now: LeaseInstant) {
         let is_covered = |last: &LeaseInstant| now.since(*last) < self.timeout / SENT_PARTS;
         if self.sent.back().is_some_and(is_covered) {
@@ -171,7 +170,7 @@ impl Lease {
         self.sent.push_back(now);
     }
 
-    /// The leader has counted what was sent then. What comes after the session's end proves nothing.
+    /// Records that the leader has counted the request sent at `sent`. A proof after the session's end has no effect.
     pub(crate) fn prove(&mut self, sent: LeaseInstant) {
         self.confirm_resumption();
         if let Some(proven) = &mut self.proven {
@@ -179,7 +178,7 @@ impl Lease {
         }
     }
 
-    /// The leader could be reached after this was sent: see the module.
+    /// Records that the leader was reachable after `sent`. See the module documentation.
     pub(crate) fn prove_reached(&mut self, sent: LeaseInstant) {
         self.confirm_resumption();
         let told = sent.before(self.timeout / 4);
@@ -209,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_counts_from_the_sending_not_from_the_answer() {
+    fn a_lease_counts_from_the_send_time_not_from_the_response() {
         let mut lease = lease();
         assert_eq!(lease.deadline(), Some(at(11_000)));
         lease.prove(at(10_400));
@@ -253,7 +252,7 @@ mod tests {
         assert_eq!(lease.deadline(), None);
         lease.prove_reached(at(20_000));
         assert_eq!(lease.deadline(), None);
-        // The answer to a ping that was on its way.
+        // The response to a ping that was still in flight.
         lease.prove(at(20_000));
         assert_eq!(lease.deadline(), None);
     }

@@ -1,26 +1,27 @@
-//! How much may be under way on a connection: so little that heartbeats are answered in time.
+//! Limits the requests in flight on a connection, so that heartbeats are answered in time.
 //!
-//! Servers answer in order, so a heartbeat waits for all that was sent before it. What a server can do is not
-//! known beforehand, and changes: the window grows while answers come soon, and is halved when one has waited for too
-//! long. The way to the server and back counts for nothing: less under way would not make it shorter.
+//! Servers respond in order, so a heartbeat waits for every request sent before it. A server's throughput is unknown
+//! and varies: the window grows while responses are prompt, and is halved when a request has queued for too long. The
+//! network round trip is not counted, because a smaller window would not shorten it.
 
 use std::time::Duration;
 
-/// In bytes, as [`Call::cost`](super::request_queue::Call::cost) counts them: about 200 small requests. A server that
-/// takes long for so few is not slow because of them.
+/// The minimum window, in bytes as [`Call::cost`](super::request_queue::Call::cost) counts them: about 200 small
+/// requests. If a server is slow with so few, they are not the cause.
 const LEAST: usize = 64 << 10;
-/// The part of the session's timeout that requests may wait for each other. Lease and silence have more to spare.
+/// Requests may queue for `timeout / WAIT_PARTS`. The lease and the detection of a silent server tolerate longer
+/// delays.
 const WAIT_PARTS: u32 = 24;
 
-/// See the module.
+/// An adaptive limit on the bytes in flight.
 #[derive(Debug)]
 pub(super) struct Window {
     size: usize,
     under_way: usize,
     wait_max: Duration,
-    /// The shortest time until an answer.
+    /// The shortest response time seen, used as the network round trip.
     way: Duration,
-    /// The last request that was sent before the window was last made smaller.
+    /// The number of the last request sent before the window last shrank.
     cut_after: u64,
 }
 
@@ -35,7 +36,7 @@ impl Window {
         }
     }
 
-    /// Whether one more may be sent, however large.
+    /// Returns true if another request may be sent, whatever its size.
     pub(super) fn has_room(&self) -> bool {
         self.under_way < self.size
     }
@@ -44,7 +45,7 @@ impl Window {
         self.under_way += cost;
     }
 
-    /// The request with this number was answered after so long, when `last` was the last that was sent.
+    /// Records that request `number` was answered after `took`. `last` is the number of the last request sent.
     pub(super) fn answered(&mut self, cost: usize, number: u64, last: u64, took: Duration) {
         self.way = self.way.min(took);
         let waited = took.saturating_sub(self.way);
@@ -67,13 +68,14 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(4);
     const COST: usize = 400;
 
-    /// A server that does one request after the other, with a client that always has more to ask. Times in microseconds.
+    /// Simulates a server that processes requests sequentially, and a client that always has more to send. Times are in
+    /// microseconds.
     struct Line {
         window: Window,
         now: u64,
         free_at: u64,
         sent: u64,
-        /// Number, when it was sent, when it is answered.
+        /// Each request's number, send time and response time.
         under_way: VecDeque<(u64, u64, u64)>,
     }
 
@@ -88,7 +90,7 @@ mod tests {
             }
         }
 
-        /// Returns the longest time until an answer, and how many were answered.
+        /// Returns the highest latency and the number of responses.
         fn run(&mut self, span: Duration, way: u64, each: u64) -> (Duration, u64) {
             let end = self.now + u64::try_from(span.as_micros()).expect("short");
             let (mut longest, mut count) = (0, 0);
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_server_answers_within_a_sixteenth_of_the_timeout_and_never_runs_dry() {
+    fn a_busy_server_responds_within_a_sixteenth_of_the_timeout_and_is_never_idle() {
         for each in [20, 200, 1000] {
             let mut line = Line::new();
             let (longest, count) = line.run(Duration::from_secs(5), 200, each);
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_becomes_slow_is_asked_for_less() {
+    fn the_window_shrinks_when_the_server_slows_down() {
         let mut line = Line::new();
         line.run(Duration::from_secs(5), 200, 50);
         line.run(Duration::from_secs(10), 200, 1000);
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_the_window_is_sent_alone() {
+    fn a_request_larger_than_the_window_is_sent_alone() {
         let mut window = Window::new(TIMEOUT);
         window.sent(1 << 20);
         assert!(!window.has_room());

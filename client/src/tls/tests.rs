@@ -1,4 +1,4 @@
-//! TLS servers of every kind, good and bad, with certificates made on the spot.
+//! Tests against valid and invalid TLS servers, with generated certificates.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -32,12 +32,12 @@ use crate::client::Client;
 use crate::connect_string::ConnectString;
 use crate::dial::{DialError, Dialer, Dialled, Step, Stranger, Stream};
 
-/// More than any test takes that does not wait for it.
+/// A timeout that no test is expected to reach.
 const PATIENT: Duration = Duration::from_secs(20);
-/// For tests that wait until it is over.
+/// A timeout for tests that wait for it to expire.
 const IMPATIENT: Duration = Duration::from_millis(400);
 
-/// Signs certificates.
+/// A CA that signs certificates.
 struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -49,7 +49,7 @@ struct Identity {
     key: String,
 }
 
-/// When a certificate is valid, by years.
+/// A certificate's validity period: current, past or future.
 #[derive(Clone, Copy)]
 enum Valid {
     Now,
@@ -92,7 +92,7 @@ impl Authority {
         }
     }
 
-    /// For the address that all servers here have.
+    /// Issues a certificate for the loopback address, on which all test servers listen.
     fn server(&self) -> Identity {
         self.issue("127.0.0.1", Valid::Now)
     }
@@ -125,7 +125,7 @@ fn server_config(
     let chain = certificates_of(&source(&identity.certificate), &identity.certificate);
     let mut keys = pem::keys(&source(&identity.key), identity.key.as_bytes()).expect("a key");
     let key = any_supported_type(&keys.remove(0)).expect("a key");
-    // The library's own check takes no certificate of an authority.
+    // Bypass the library's own check, which rejects a CA certificate.
     let shown = SingleCertAndKey::from(CertifiedKey::new(chain, key));
     Arc::new(builder.with_cert_resolver(Arc::new(shown)))
 }
@@ -138,8 +138,8 @@ fn certificates_of(source: &PemSource, text: &str) -> Vec<CertificateDer<'static
     pem::certificates(PemRole::Trusted, source, text.as_bytes()).expect("certificates")
 }
 
-/// A server that speaks TLS and answers every connection: `isro` and a ConnectRequest. In the
-/// session's timeout it says how many certificates the client has shown.
+/// Starts a TLS server that answers `isro` and connect requests. The session timeout in its response is the number of
+/// certificates that the client presented.
 async fn serve(config: Arc<ServerConfig>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -177,7 +177,7 @@ async fn serve_simply(identity: &Identity) -> SocketAddr {
     serve(server_config(identity, None, rustls::ALL_VERSIONS)).await
 }
 
-/// A server that only says something, or nothing, and closes if asked to.
+/// Starts a plain TCP server that writes `words`. If `closes` is set, it closes the connection after one read.
 async fn serve_plain(words: &'static [u8], closes: bool) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -219,7 +219,7 @@ async fn dial_within(
     Ok(dialled?)
 }
 
-/// How many certificates the server has seen.
+/// Connects, and returns the number of client certificates that the server received.
 async fn dial(address: SocketAddr, tls: &TlsOptions) -> Result<i32, DialError> {
     let dialled = dial_within(address, tls, PATIENT).await?;
     Ok(dialled.response.timeout_ms)
@@ -251,7 +251,7 @@ fn showing(authority: &Authority, identity: &Identity) -> TlsOptions {
 }
 
 #[tokio::test]
-async fn a_server_whose_authority_is_trusted_is_connected_to() {
+async fn a_server_signed_by_a_trusted_ca_is_accepted() {
     let authority = Authority::new("A");
     for versions in [[&version::TLS12], [&version::TLS13]] {
         let address = serve(server_config(&authority.server(), None, &versions)).await;
@@ -261,7 +261,7 @@ async fn a_server_whose_authority_is_trusted_is_connected_to() {
 
 /// The certificates of a resumed TLS session are not verified again.
 #[tokio::test]
-async fn every_connection_is_verified_anew() {
+async fn every_connection_performs_a_full_handshake() {
     let authority = Authority::new("A");
     let options = trusting(&authority);
     for versions in [[&version::TLS12], [&version::TLS13]] {
@@ -289,7 +289,7 @@ async fn a_probe_goes_through_tls() {
 }
 
 #[tokio::test]
-async fn a_server_of_an_unknown_authority_is_refused() {
+async fn a_server_signed_by_an_unknown_ca_is_rejected() {
     let address = serve_simply(&Authority::new("A").server()).await;
     assert!(matches!(
         fault(address, &trusting(&Authority::new("B"))).await,
@@ -298,7 +298,7 @@ async fn a_server_of_an_unknown_authority_is_refused() {
 }
 
 #[tokio::test]
-async fn a_certificate_for_another_name_is_refused_by_its_names() {
+async fn a_certificate_for_another_host_is_rejected_with_its_names() {
     let authority = Authority::new("A");
     let address = serve_simply(&authority.issue("zk.test", Valid::Now)).await;
     match fault(address, &trusting(&authority)).await {
@@ -311,7 +311,7 @@ async fn a_certificate_for_another_name_is_refused_by_its_names() {
 }
 
 #[tokio::test]
-async fn the_name_to_expect_can_be_another_than_that_of_the_host() {
+async fn server_name_overrides_the_host_name() {
     let authority = Authority::new("A");
     let address = serve_simply(&authority.issue("zk.test", Valid::Now)).await;
     let named = |name: &str| {
@@ -328,7 +328,7 @@ async fn the_name_to_expect_can_be_another_than_that_of_the_host() {
 }
 
 #[tokio::test]
-async fn without_host_names_everything_else_is_still_verified() {
+async fn accepting_any_host_name_still_verifies_issuer_and_expiry() {
     let authority = Authority::new("A");
     let any_name = TlsOptions::from_pem(authority.pem.as_str())
         .dangerously_accept_any_host_name()
@@ -351,9 +351,9 @@ async fn without_host_names_everything_else_is_still_verified() {
     ));
 }
 
-/// Made by `openssl req -x509`, or signed with the extensions of an authority; Java's clients take both.
+/// Such certificates come from `openssl req -x509`, or from signing with CA extensions. Java clients accept both.
 #[tokio::test]
-async fn a_server_with_the_certificate_of_an_authority_is_believed() {
+async fn a_server_that_presents_a_ca_certificate_is_accepted() {
     let authority = Authority::new("A");
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
@@ -373,7 +373,7 @@ async fn a_server_with_the_certificate_of_an_authority_is_believed() {
 }
 
 #[tokio::test]
-async fn a_server_with_a_certificate_for_clients_is_refused_in_words() {
+async fn a_server_with_a_client_only_certificate_is_rejected_with_the_reason() {
     let authority = Authority::new("A");
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
@@ -395,9 +395,9 @@ async fn a_server_with_a_certificate_for_clients_is_refused_in_words() {
     }
 }
 
-/// Made by Java's `keytool -genkeypair`.
+/// Java's `keytool -genkeypair` creates such certificates.
 #[tokio::test]
-async fn a_server_that_has_signed_itself_can_be_trusted() {
+async fn a_self_signed_server_certificate_can_be_trusted() {
     let key = KeyPair::generate().expect("a key");
     let params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
     let own = params.self_signed(&key).expect("a certificate").pem();
@@ -411,7 +411,7 @@ async fn a_server_that_has_signed_itself_can_be_trusted() {
 }
 
 #[tokio::test]
-async fn a_certificate_is_refused_outside_its_time() {
+async fn a_certificate_is_rejected_outside_its_validity_period() {
     let authority = Authority::new("A");
     let expired = serve_simply(&authority.issue("127.0.0.1", Valid::Once)).await;
     match fault(expired, &trusting(&authority)).await {
@@ -426,7 +426,7 @@ async fn a_certificate_is_refused_outside_its_time() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_is_shown_to_a_server_that_asks() {
+async fn the_client_certificate_is_presented_on_request() {
     let authority = Authority::new("A");
     let client = authority.issue("client.test", Valid::Now);
     for versions in [[&version::TLS12], [&version::TLS13]] {
@@ -440,7 +440,7 @@ async fn a_client_certificate_is_shown_to_a_server_that_asks() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_that_is_missing_is_asked_for() {
+async fn a_missing_client_certificate_is_reported_as_required() {
     let authority = Authority::new("A");
     for versions in [[&version::TLS12], [&version::TLS13]] {
         let config = server_config(&authority.server(), Some(&authority), &versions);
@@ -453,7 +453,7 @@ async fn a_client_certificate_that_is_missing_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_client_certificate_that_the_server_refuses_is_said_to_be_refused() {
+async fn a_rejected_client_certificate_is_reported() {
     let authority = Authority::new("A");
     let foreign = Authority::new("B").issue("client.test", Valid::Now);
     let expired = authority.issue("client.test", Valid::Once);
@@ -470,7 +470,7 @@ async fn a_client_certificate_that_the_server_refuses_is_said_to_be_refused() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_session_hears_at_once_that_all_servers_refuse() {
+async fn end_on_refusal_fails_connect_once_all_servers_reject_the_client() {
     let authority = Authority::new("A");
     let foreign = Authority::new("B").issue("client.test", Valid::Now);
     let config = server_config(&authority.server(), Some(&authority), rustls::ALL_VERSIONS);
@@ -492,7 +492,7 @@ async fn who_waits_for_a_session_hears_at_once_that_all_servers_refuse() {
     }
 }
 
-/// How connecting to these servers ends.
+/// Connects to these servers, expects a failure before the timeout, and returns its message.
 async fn refusal(servers: &[SocketAddr], tls: Option<TlsOptions>) -> String {
     let servers: Vec<String> = servers.iter().map(SocketAddr::to_string).collect();
     let mut builder = Client::builder(&servers.join(",")).connect_timeout(PATIENT);
@@ -509,7 +509,7 @@ async fn refusal(servers: &[SocketAddr], tls: Option<TlsOptions>) -> String {
 }
 
 #[tokio::test]
-async fn connecting_ends_at_once_where_every_server_refuses_for_a_reason_that_lasts() {
+async fn connect_fails_early_if_every_server_fails_permanently() {
     let (ours, foreign) = (Authority::new("A"), Authority::new("B"));
     let strange = serve_simply(&foreign.server()).await;
     let outdated = serve_simply(&ours.issue("127.0.0.1", Valid::Once)).await;
@@ -526,14 +526,14 @@ async fn connecting_ends_at_once_where_every_server_refuses_for_a_reason_that_la
 }
 
 #[tokio::test]
-async fn a_port_without_tls_that_only_closes_is_asked_in_plain_words() {
+async fn a_plaintext_port_that_closes_silently_is_detected_by_a_plaintext_probe() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.expect("a connection");
             let mut word = [0; 4];
-            // As ZooKeeper, to which the first bytes of TLS are a length out of range.
+            // Behave like ZooKeeper, which reads the first bytes of TLS as an invalid length and closes.
             if stream.read_exact(&mut word).await.is_ok() && word == *b"isro" {
                 stream.write_all(b"rw").await.ok();
             }
@@ -544,7 +544,7 @@ async fn a_port_without_tls_that_only_closes_is_asked_in_plain_words() {
 }
 
 #[tokio::test]
-async fn one_server_that_may_yet_answer_is_waited_for() {
+async fn connect_keeps_trying_while_one_server_may_still_respond() {
     let strange = serve_simply(&Authority::new("A").server()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -574,7 +574,7 @@ async fn one_server_that_may_yet_answer_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_server_without_tls_is_told_by_what_it_does() {
+async fn a_server_without_tls_is_diagnosed_by_its_behaviour() {
     let options = trusting(&Authority::new("A"));
     let speaks = serve_plain(b"SSH-2.0-OpenSSH_9.2\r\n", false).await;
     assert!(matches!(fault(speaks, &options).await, TlsFault::NotTls));
@@ -591,7 +591,7 @@ async fn a_server_without_tls_is_told_by_what_it_does() {
 }
 
 #[tokio::test]
-async fn a_server_with_tls_is_told_by_a_client_without() {
+async fn a_plaintext_client_detects_a_tls_server() {
     let address = serve_simply(&Authority::new("A").server()).await;
     let dialer = dialer(address);
     let dialled = dialer.dial(&dialer.hosts()[0], &request(), PATIENT).await;
@@ -609,20 +609,20 @@ async fn a_server_with_tls_is_told_by_a_client_without() {
 }
 
 #[test]
-fn the_zone_of_an_address_is_no_part_of_the_name_to_expect() {
+fn the_ipv6_zone_is_stripped_from_the_server_name() {
     let parsed: ConnectString = "[fe80::1%eth0]".parse().expect("a host");
     let name = server_name_of(&parsed.hosts()[0]).expect("a name");
     assert_eq!(name.to_str(), "fe80::1");
 }
 
-/// As containers are named that are no good host names.
+/// Container names may contain underscores, although host names should not.
 #[test]
-fn a_host_name_with_an_underscore_can_be_expected() {
+fn a_host_name_with_an_underscore_is_a_valid_server_name() {
     let parsed: ConnectString = "zk_1.ensemble.".parse().expect("a host");
     assert!(server_name_of(&parsed.hosts()[0]).is_ok());
 }
 
-/// The files of a client, in a folder of their own.
+/// A client's TLS files, in a temporary directory.
 struct Files {
     folder: TempDir,
 }
@@ -658,7 +658,7 @@ fn trouble(options: &TlsOptions) -> Option<String> {
 }
 
 #[tokio::test]
-async fn renewed_files_are_in_force_from_the_next_connection_on() {
+async fn renewed_files_take_effect_on_the_next_connection() {
     let old = Authority::new("old");
     let new = Authority::new("new");
     let files = Files::new(&old, &old.issue("client.test", Valid::Now));
@@ -675,7 +675,7 @@ async fn renewed_files_are_in_force_from_the_next_connection_on() {
     let renewed = new.issue("client.test", Valid::Now);
     files.write("ca.pem", &new.pem);
     files.write("client.pem", &renewed.certificate);
-    // Not yet its key: what was in force stays so, the authority included.
+    // The key is not renewed yet, so the whole previous configuration stays active, including the CA.
     assert_eq!(dial(before, &options).await.ok(), Some(1));
     let text = trouble(&options).expect("it is noticed");
     assert!(text.contains("client.key"), "{text}");
@@ -690,7 +690,7 @@ async fn renewed_files_are_in_force_from_the_next_connection_on() {
 }
 
 #[tokio::test]
-async fn files_that_turn_bad_leave_the_previous_ones_in_force() {
+async fn invalid_files_leave_the_previous_configuration_active() {
     let authority = Authority::new("A");
     let files = Files::new(&authority, &authority.issue("client.test", Valid::Now));
     let options = files.options().expect("options");
@@ -721,7 +721,7 @@ fn files_that_have_not_changed_are_not_parsed_again() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_the_file_when_the_options_are_made() {
+fn build_reports_the_invalid_file_and_the_reason() {
     let authority = Authority::new("A");
     let identity = authority.issue("client.test", Valid::Now);
     let other = authority.issue("client.test", Valid::Now);
@@ -777,7 +777,7 @@ fn what_is_wrong_is_said_with_the_file_when_the_options_are_made() {
 }
 
 #[test]
-fn a_file_without_end_is_not_read_to_its_end() {
+fn an_endless_file_is_rejected_as_too_large() {
     let endless = Path::new("/dev/zero");
     if endless.exists() {
         match TlsOptions::from_files(endless).build() {
@@ -790,7 +790,7 @@ fn a_file_without_end_is_not_read_to_its_end() {
 }
 
 #[test]
-fn a_name_that_no_certificate_can_have_is_refused() {
+fn an_invalid_server_name_is_rejected() {
     let authority = Authority::new("A");
     let refused = TlsOptions::from_pem(authority.pem.as_str())
         .server_name("zk 1")
@@ -812,9 +812,9 @@ fn certificate_and_key_may_be_in_one_file() {
     assert!(built.is_ok(), "{built:?}");
 }
 
-/// Renewed, and put behind the old one.
+/// This happens when a renewed certificate is appended to the old one.
 #[tokio::test]
-async fn of_several_client_certificates_the_one_is_shown_that_is_valid() {
+async fn the_valid_one_of_several_client_certificates_is_presented() {
     let authority = Authority::new("A");
     let config = server_config(&authority.server(), Some(&authority), rustls::ALL_VERSIONS);
     let address = serve(config).await;
@@ -832,7 +832,7 @@ async fn of_several_client_certificates_the_one_is_shown_that_is_valid() {
 }
 
 #[test]
-fn debug_shows_where_secrets_are_and_not_what_they_are() {
+fn debug_shows_paths_but_no_key_material() {
     let authority = Authority::new("A");
     let identity = authority.issue("client.test", Valid::Now);
     let secret = identity.key.lines().nth(1).expect("a line of the key");
@@ -843,6 +843,6 @@ fn debug_shows_where_secrets_are_and_not_what_they_are() {
     assert!(!shown.contains(secret), "{shown}");
     let shown = format!("{:?}", showing(&authority, &identity));
     assert!(!shown.contains(secret), "{shown}");
-    // Nor as numbers, which is how bytes are usually shown.
+    // The key must not appear as decimal bytes either, which is how `Debug` prints them.
     assert!(!shown.contains("45, 45"), "{shown}");
 }

@@ -111,7 +111,7 @@ impl Future for Watcher {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let told = ready!(Pin::new(&mut self.receiver).poll(context));
-        // The server has forgotten it.
+        // The watch is finished, so there is nothing to remove from the server on drop.
         self.registration.watcher = None;
         Poll::Ready(match told {
             Ok(Ok(event)) => Ok(self.registration.seen(event)),
@@ -189,7 +189,7 @@ impl WatchStream {
     }
 }
 
-/// Yields until the session is over; [`WatchStream::next`] also says why it is.
+/// Yields items until the session ends. [`WatchStream::next`] also reports why it ended.
 impl Stream for WatchStream {
     type Item = Item;
 

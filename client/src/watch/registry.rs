@@ -1,7 +1,7 @@
-//! The watchers of this session: pure bookkeeping, the client's side of the server's tables.
+//! The session's watchers: the client-side counterpart of the server's watch tables. Does no I/O.
 //!
-//! Paths are absolute, as on the wire. The server keeps at most one watch of a kind on a path for a
-//! connection; here are all watchers that share it.
+//! Paths are absolute, as on the wire. The server keeps at most one watch per kind, path and connection; the registry
+//! tracks all watchers that share it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,25 +14,25 @@ use tokio::sync::oneshot;
 use super::queue::Queue;
 use super::{End, Event};
 
-/// Bytes of paths in one request that brings watches back. Well below the smallest limit in use.
+/// The maximum bytes of paths in one request that restores watches. Well below the smallest frame limit in use.
 const SET_WATCHES_BYTES: usize = 128 << 10;
 
-/// The events that a watch tells of.
+/// The kind of a watch, which determines the events that it reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
-    /// The data of a znode that exists. Once.
+    /// A one-shot watch on the data of an existing znode.
     Data,
-    /// A znode that does not exist yet. Once.
+    /// A one-shot watch on a znode that does not exist yet.
     Exist,
-    /// The children of a znode. Once.
+    /// A one-shot watch on a znode's children.
     Children,
-    /// A znode, until it is taken away.
+    /// A watch on a znode that lasts until it is removed.
     Persistent,
-    /// A znode and all below it, until it is taken away.
+    /// A watch on a znode and its descendants that lasts until it is removed.
     Recursive,
 }
 
-/// One watcher.
+/// Identifies one watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WatcherId {
     pub(crate) kind: Kind,
@@ -40,7 +40,7 @@ pub(crate) struct WatcherId {
     pub(crate) number: u64,
 }
 
-/// Where events go.
+/// The destination of a watcher's events.
 #[derive(Debug)]
 pub(crate) enum Sink {
     Once(oneshot::Sender<Result<Event, End>>),
@@ -52,12 +52,12 @@ pub(crate) enum Sink {
 pub(crate) struct Interest {
     pub(crate) watcher: WatcherId,
     pub(crate) sink: Sink,
-    /// The caller has gone before the answer: the server's watch has to be removed.
+    /// The caller dropped the watcher before the response, so the server's watch must be removed.
     pub(crate) is_cancelled: bool,
 }
 
 impl Interest {
-    /// Whether it goes on after an event.
+    /// Returns true if the watch remains after an event.
     pub(crate) fn is_lasting(&self) -> bool {
         matches!(self.watcher.kind, Kind::Persistent | Kind::Recursive)
     }
@@ -69,10 +69,10 @@ struct Watcher {
     sink: Sink,
 }
 
-/// In the order of the paths: it decides what is sent, and who is woken first.
+/// Ordered by path, because the iteration order determines what is sent and which watcher is woken first.
 type ByPath = BTreeMap<Arc<str>, Vec<Watcher>>;
 
-/// See the module.
+/// The session's watchers, by kind and path.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     data: ByPath,
@@ -102,8 +102,8 @@ impl Registry {
         });
     }
 
-    /// Takes one watcher away. Whether it was the last of its kind on its path: the server need not
-    /// watch any more. An `exists` may have been registered as either of two kinds.
+    /// Removes one watcher. Returns true if it was the last of its kind on its path, so that the server's watch is no
+    /// longer needed. An `exists` watcher may be registered as either `Data` or `Exist`.
     pub(crate) fn remove(&mut self, watcher: &WatcherId) -> bool {
         let kinds: &[Kind] = match watcher.kind {
             Kind::Data | Kind::Exist => &[Kind::Data, Kind::Exist],
@@ -157,7 +157,7 @@ impl Registry {
         self.watches_as(Kind::Data, path) || self.watches_as(Kind::Children, path)
     }
 
-    /// Sends the event to all watchers that it is for.
+    /// Delivers the event to all matching watchers.
     pub(crate) fn fire(&mut self, event: &Event, last_zxid: Zxid) {
         let once: &[Kind] = match event.kind {
             EventType::NodeCreated | EventType::NodeDataChanged => &[Kind::Data, Kind::Exist],
@@ -176,7 +176,7 @@ impl Registry {
         if matches!(event.kind, EventType::NodeCreated | EventType::NodeDeleted) {
             self.fire_for_parent(event, last_zxid);
         }
-        // A recursive watch sees the children themselves.
+        // A recursive watch reports the children's own events instead.
         if event.kind == EventType::NodeChildrenChanged || self.recursive.is_empty() {
             return;
         }
@@ -187,7 +187,8 @@ impl Registry {
         }
     }
 
-    /// A child has come or gone. Where its parent is watched recursively, the server may say no more than that.
+    /// Notifies the parent's watchers that a child was created or deleted. If the parent is watched recursively, the
+    /// server may send only the child's event.
     fn fire_for_parent(&mut self, event: &Event, last_zxid: Zxid) {
         let path = parent(&event.path);
         if path == event.path {
@@ -201,7 +202,7 @@ impl Registry {
         for watcher in self.children.remove(path).into_iter().flatten() {
             watcher.sink.tell_once(&changed());
         }
-        // A server that gives zxids keeps both watches, and tells of this as well.
+        // A server that reports zxids keeps both watches, and sends this event itself.
         if event.zxid.is_none() && self.recursive.contains_key(path) {
             for watcher in self.persistent.get(path).into_iter().flatten() {
                 watcher.sink.tell(&changed(), last_zxid);
@@ -209,7 +210,7 @@ impl Registry {
         }
     }
 
-    /// Recursive watchers of this path may have missed events.
+    /// Reports a gap to the recursive watchers of this path, which may have missed events.
     pub(crate) fn note_gap_at(&self, path: &str, since: Zxid) {
         for watcher in self.recursive.get(path).into_iter().flatten() {
             if let Sink::Stream(queue) = &watcher.sink {
@@ -218,7 +219,7 @@ impl Registry {
         }
     }
 
-    /// The connection was lost: persistent watchers may miss events.
+    /// Reports a gap to all persistent watchers, which may miss events after a lost connection.
     pub(crate) fn note_gap(&self, since: Zxid) {
         let streams = self.persistent.values().chain(self.recursive.values());
         for watcher in streams.flatten() {
@@ -228,7 +229,7 @@ impl Registry {
         }
     }
 
-    /// The session is over: one-shot watches with it. Streams stay, if there is to be another one.
+    /// Ends all watchers because the session has ended. With `streams_stay`, streams remain for the next session.
     pub(crate) fn end(&mut self, end: End, streams_stay: bool) {
         let once = [&mut self.data, &mut self.exist, &mut self.children];
         for table in once {
@@ -252,7 +253,7 @@ impl Registry {
         }
     }
 
-    /// The requests that bring all watches back on a new connection, of about `bytes_max` each.
+    /// Returns the requests that restore all watches on a new connection, each of about `bytes_max` at most.
     pub(crate) fn requests(&self, relative_zxid: Zxid, bytes_max: usize) -> Vec<SetWatches2> {
         let bytes_max = bytes_max.min(SET_WATCHES_BYTES);
         let empty = || SetWatches2 {
@@ -306,21 +307,21 @@ impl Sink {
 
     fn tell_once(self, event: &Event) {
         if let Self::Once(sender) = self {
-            // The watcher may have gone.
+            // The watcher may have been dropped.
             sender.send(Ok(event.clone())).ok();
         }
     }
 
     pub(crate) fn end(self, end: End) {
         match self {
-            // The watcher may have gone.
+            // The watcher may have been dropped.
             Self::Once(sender) => drop(sender.send(Err(end))),
             Self::Stream(queue) => queue.end(end),
         }
     }
 }
 
-/// The path above, or the root itself.
+/// Returns the parent path. The root is its own parent.
 pub(crate) fn parent(path: &str) -> &str {
     with_ancestors(path).nth(1).unwrap_or(path)
 }
@@ -370,7 +371,7 @@ mod tests {
         receiver
     }
 
-    /// Which kinds of one-shot watches an event ends.
+    /// Returns the kinds of one-shot watches that an event fires.
     fn fired(kind: EventType) -> Vec<Kind> {
         let mut registry = Registry::default();
         let kinds = [Kind::Data, Kind::Exist, Kind::Children];
@@ -384,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_ends_the_watches_it_concerns_and_no_others() {
+    fn an_event_fires_only_the_matching_watch_kinds() {
         assert_eq!(fired(EventType::NodeCreated), [Kind::Data, Kind::Exist]);
         assert_eq!(fired(EventType::NodeDataChanged), [Kind::Data, Kind::Exist]);
         assert_eq!(
@@ -404,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_watcher_of_a_path_is_known_as_such() {
+    fn remove_reports_the_last_watcher_of_a_path() {
         let mut registry = Registry::default();
         let _first = once(&mut registry, Kind::Data, "/a", 1);
         let _second = once(&mut registry, Kind::Data, "/a", 2);
@@ -416,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn watches_come_back_in_requests_of_a_bounded_size() {
+    fn watches_are_restored_in_requests_of_bounded_size() {
         let mut registry = Registry::default();
         let long = "x".repeat(1000);
         let receivers: Vec<_> = (0..500)

@@ -1,9 +1,9 @@
-//! Several watches of one path, on servers that keep one kind of them.
+//! Support for several watches on one path, on servers that keep only one watch mode per path.
 //!
-//! Until 3.9 a server of Apache ZooKeeper has one mode for each path and connection, and the last
-//! one counts (ZOOKEEPER-4466): a read with a watch turned a recursive watch of the same path into
-//! one that is gone after an event, and watchers of the subtree missed the rest. So a path that is
-//! watched for good is not watched once as well: the lasting watch tells the same.
+//! Before 3.9, Apache ZooKeeper keeps one mode for each path and connection, and the last one set wins
+//! (ZOOKEEPER-4466). A read with a watch turns a recursive watch on the same path into a one-shot watch, so the
+//! subtree's watchers miss all later events. The client therefore sets no one-shot watch on a path that has a
+//! persistent one, which delivers the same events.
 
 use std::collections::VecDeque;
 
@@ -22,17 +22,17 @@ const RECURSIVE: i32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watching {
     AsAsked,
-    /// A lasting watch of the path tells the same.
+    /// Send it without its watch: a persistent watch on the path delivers the same events.
     Already,
-    /// A lasting watch of the path may be there, when its request is answered.
+    /// Hold it back until an earlier response shows whether a persistent watch on the path covers it.
     Later,
-    /// It takes the place of a recursive watch, which has to be set again.
+    /// The request replaces a recursive watch, which must then be set again.
     OverRecursive,
 }
 
 impl Watching {
-    /// Of the next request. `in_flight` are those that are not answered yet, if there may be any for a
-    /// lasting watch. `keeps_both`: whether the server is known to keep each kind; `None` until it has shown.
+    /// Decides how to send `call`. `in_flight` holds the pending requests, if any of them may set a persistent watch.
+    /// `keeps_both` is whether the server keeps each kind of watch separately, or `None` while that is unknown.
     pub(super) fn of(
         call: &Call,
         registry: &Registry,
@@ -56,7 +56,7 @@ impl Watching {
                 Self::OverRecursive
             }
             Kind::Recursive | Kind::Persistent => Self::AsAsked,
-            // A recursive watch says nothing of a child that may not be read.
+            // A recursive watch does not report a child that the client may not read.
             Kind::Children if has(Kind::Recursive) && !has(Kind::Persistent) => match keeps_both {
                 Some(true) => Self::AsAsked,
                 Some(false) => Self::Already,
@@ -69,8 +69,8 @@ impl Watching {
     }
 }
 
-/// The request that has to follow one that takes the place of a recursive watch. A gap covers the
-/// time between the two.
+/// Returns the request that restores the recursive watch that `call` replaces. A gap covers the time between the two
+/// requests.
 pub(super) fn recursive_again(call: &Call) -> Option<Call> {
     let path = call.interest.as_ref()?.watcher.path.to_string();
     let target = Target::read("watch", &path);
@@ -81,7 +81,7 @@ pub(super) fn recursive_again(call: &Call) -> Option<Call> {
     Some(Call::in_background(target, OpCode::AddWatch, body.freeze()))
 }
 
-/// A read that leaves no watch: whether it does is the last byte.
+/// Returns a copy of a read request with its watch flag, the last byte, cleared.
 pub(super) fn without_watch(body: &[u8]) -> Bytes {
     let mut body = BytesMut::from(body);
     if let Some(watch) = body.last_mut() {
