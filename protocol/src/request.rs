@@ -1,4 +1,4 @@
-//! Requests of clients: one record per operation.
+//! Client requests: one record per operation.
 //!
 //! Strings are kept as the client sent them. Paths are validated when the request is applied,
 //! because the order of checks is part of the protocol: an invalid ACL is reported before a missing
@@ -15,7 +15,7 @@ use crate::multi::{self, MultiOp, ReadOp};
 use crate::op::OpCode;
 use crate::types::{AclEntry, Zxid};
 
-/// The body of [`Request::PingWithQuestion`]. ZooKeeper's servers read no body of a ping.
+/// The body of [`Request::PingWithQuestion`]. ZooKeeper servers ignore the body of a ping.
 const PING_QUESTION: [u8; 4] = *b"lead";
 
 /// The request record of `create`, `create2` and `createContainer`.

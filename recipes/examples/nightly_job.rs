@@ -4,7 +4,7 @@
 //! its checkpoint. A fourth starts late, with a clock that is a day behind, and finds the job done.
 //!
 //! ```sh
-//! cargo run -p quorate-recipes --example nightly_job                    # with a server of its own
+//! cargo run -p quorate-recipes --example nightly_job                    # starts an embedded server
 //! cargo run -p quorate-recipes --example nightly_job -- localhost:2181  # Quorate or ZooKeeper
 //! ```
 #![expect(clippy::print_stdout, reason = "it shows what happens")]
@@ -25,12 +25,12 @@ const HOUR: Duration = Duration::from_secs(3600);
 const PARTS: u32 = 8;
 /// The time that one part of the report takes.
 const PART: Duration = Duration::from_millis(40);
-/// Where the first machine is lost.
+/// The part at which the first machine loses power.
 const LOST_AT: u32 = 4;
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
-    // Without an address: a server in this process, gone when `_server` is.
+    // Without an address, start an embedded server. It stops when `_server` is dropped.
     let (address, _server) = match std::env::args().nth(1) {
         Some(address) => (address, None),
         None => {
@@ -38,7 +38,7 @@ async fn main() -> Result<(), Failure> {
             (server.connect_string(), Some(server))
         }
     };
-    // Each run of this program has a job of its own.
+    // Use a separate job path for each run of this program.
     let path = format!("/jobs/report-{}", std::process::id());
     // A second before the job is due.
     let night = humantime::parse_rfc3339("2026-12-22T01:59:59Z")?;
@@ -61,7 +61,7 @@ async fn main() -> Result<(), Failure> {
             return Err(format!("{period} was done twice").into());
         }
     }
-    // What `quorate get` shows as well.
+    // `quorate get` shows the same status.
     let last = job.status().await?.ok_or("the job was never run")?;
     let (period, who, attempt) = (last.period, last.identity, last.attempt);
     println!("machine-4: {period} was done by {who}, in attempt {attempt}");
@@ -69,19 +69,21 @@ async fn main() -> Result<(), Failure> {
     store.check()
 }
 
-/// A session that is followed by another if it expires: the machine was asleep, say. A service has no need to set the clock.
+/// Connects a client that starts a new session after expiry, for example after a machine suspend.
+/// Only this example needs to set the clock; a real service does not.
 async fn connect(address: &str, now: SystemTime) -> Result<Client, Failure> {
     let builder = Client::builder(address).on_expiry(OnExpiry::NewSession);
     Ok(builder.clock(Clock::tokio(now)).connect().await?)
 }
 
-/// What each machine does, from its start to its end.
+/// The main loop of each machine.
 async fn run_nightly(
     job: PeriodicJob,
     store: Store,
     shutdown: CancellationToken,
 ) -> Result<(), Failure> {
-    // Every day at 02:00 UTC. A machine that starts in the afternoon leaves last night alone.
+    // Every day at 02:00 UTC. A machine that starts in the afternoon skips the previous night's
+    // run.
     let nightly = Every::new(24 * HOUR).offset(2 * HOUR);
     let job = job.start_within(HOUR).shutdown(shutdown.clone());
     let power_cut = CancellationToken::new();
@@ -95,11 +97,11 @@ async fn run_nightly(
     });
     tokio::select! {
         ended = running => Ok(ended?),
-        () = power_cut.cancelled() => Ok(()), // what it was doing is dropped
+        () = power_cut.cancelled() => Ok(()), // drops the running job
     }
 }
 
-/// The job. It ends early, with an error, when it is told to stop.
+/// The job itself. Returns early with an error on the stop signal.
 async fn write_report(
     run: &JobRun,
     store: &Store,
@@ -114,8 +116,8 @@ async fn write_report(
             power_cut.cancel();
         }
         let text = run.step(make_part(part)).await?;
-        // A machine that is lost between these two lines leaves the part to be written again: each has a number, and
-        // takes the place of the one before.
+        // If the machine dies between these two lines, the part is written again. That is harmless,
+        // because a write replaces the part with the same number.
         store.write(run.token().get(), part, text)?;
         run.save(&(part + 1)).await?;
     }
@@ -128,8 +130,8 @@ async fn make_part(part: u32) -> String {
     format!("part {part}")
 }
 
-/// Where the reports go. It remembers the highest token it has seen, and refuses lower ones: a machine
-/// that was stopped for an hour may wake up and write, and must not. For a real one see `payments`.
+/// The report store. It remembers the highest fencing token it has seen and rejects lower ones, so
+/// a machine that resumes after a long pause cannot write. See `payments` for a realistic store.
 #[derive(Clone, Default)]
 struct Store(Arc<Mutex<Report>>);
 

@@ -1,4 +1,4 @@
-//! Why a recipe failed.
+//! The error type of all recipes.
 
 use std::time::Duration;
 
@@ -215,7 +215,9 @@ pub enum Error {
     InvalidArgument(String),
 }
 
-/// Curator stores its host's address in a znode that it creates without data. Another path would not exclude its clients.
+/// Returns advice for `Error::Foreign`. Curator stores its host's address in a znode that it
+/// creates without data. The advice is to clear that data, because a lock on another path would not
+/// exclude Curator's clients.
 fn advice(path: &str, wanted: &str) -> String {
     match wanted {
         RECORD_OR_EMPTY => {

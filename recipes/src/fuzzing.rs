@@ -1,8 +1,8 @@
-//! Entry points for fuzzing: data and names that anybody may have written where recipes read. No
-//! part of the public interface.
+//! Fuzzing entry points for the znode data and names that recipes read, which any client may have
+//! written. Not part of the public API.
 //!
-//! Whatever is read is written again and says the same; a name that is taken apart is put together to
-//! the same name; and an order is an order.
+//! The checked properties are that decoded data and parsed names survive a round trip, and that
+//! orderings are consistent.
 
 use crate::barrier::two_phase_commit;
 use crate::lock::layout::mark::{is_curators, is_ours};
@@ -16,11 +16,11 @@ use crate::shared::directory::{self, Kind};
 use crate::shared::mark;
 use crate::value::integer::Layout;
 
-/// The data of a directory that says who holds a lock or leads.
+/// Fuzzes the record in a lock or election directory, which names the holder.
 ///
 /// # Panics
 ///
-/// If a promise does not hold; the same goes for all functions here.
+/// Panics if a property is violated, as do all functions in this module.
 pub fn record(data: &[u8]) {
     let record = Record::parse(Kind::Election, data);
     let written = record.to_bytes();
@@ -32,12 +32,12 @@ pub fn record(data: &[u8]) {
     );
 }
 
-/// An instance of a service.
+/// Fuzzes the JSON of a service instance.
 pub fn instance(data: &[u8]) {
     registry::fuzzing(data);
 }
 
-/// All other JSON: the marks of all recipes, the limit of a semaphore, and transactions.
+/// Fuzzes all other JSON: recipe marks, semaphore limits and transaction records.
 pub fn marks(data: &[u8]) {
     let owner = directory::owner(data);
     let refused = directory::refuse_strangers("/a", data, Kind::Lock);
@@ -49,7 +49,7 @@ pub fn marks(data: &[u8]) {
     two_phase_commit::fuzzing(data);
 }
 
-/// A number, in each of its formats.
+/// Fuzzes the decoding of an integer in each of its formats.
 pub fn integer(data: &[u8]) {
     for layout in [Layout::Text, Layout::Bytes4, Layout::Bytes8] {
         if let Some(value) = layout.decode(data) {
@@ -59,7 +59,7 @@ pub fn integer(data: &[u8]) {
     }
 }
 
-/// Requests to a contender, which are the data of its znode.
+/// Fuzzes revocation and transfer requests, which are stored as the data of a contender's znode.
 pub fn revocation(data: &[u8]) {
     let asked = [
         request::revoked(data).is_some(),
@@ -79,8 +79,8 @@ pub fn revocation(data: &[u8]) {
     }
 }
 
-/// The names of children, separated by slashes as no name can hold one: contenders of all libraries,
-/// and items of queues.
+/// Fuzzes the child names of lock contenders from all libraries and of queue items. Names in `text`
+/// are separated by slashes, which no name can contain.
 pub fn names(text: &str) {
     let names: Vec<&str> = text.split('/').take(16).collect();
     let mut contenders = Vec::new();
@@ -95,7 +95,7 @@ pub fn names(text: &str) {
             contenders.push(parsed.number);
         }
     }
-    // Of two, one comes first.
+    // The order is antisymmetric, except for numbers exactly half the range apart.
     for one in &contenders {
         for other in &contenders {
             let both = one.comes_before(*other) && other.comes_before(*one);

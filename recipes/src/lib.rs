@@ -239,7 +239,7 @@ pub mod internal {
     pub use crate::job::periods::Period;
 }
 
-/// The code in these pages is compiled.
+/// Compiles the code examples in these pages as doctests.
 #[cfg(doctest)]
 mod pages {
     #[doc = include_str!("../../docs/client.md")]

@@ -1,9 +1,9 @@
-//! The client's answer to a request must be true, at whichever step of a conversation the
+//! The outcome that the client reports for a request must be correct, wherever in the exchange the
 //! connection breaks.
 //!
-//! A script of writes of every kind is played again and again. At each of its steps the connection is
-//! cut before the request is delivered, cut after the server has answered, or the answer is withheld,
-//! late or spoilt. An observer with a connection of its own then looks what was really done.
+//! Each kind of request is run against each fault: the connection is cut before the request is
+//! delivered or after the server has responded, or the response is withheld, delayed or corrupted.
+//! An observer on its own connection then checks what was actually applied.
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::collections::BTreeMap;
@@ -17,7 +17,8 @@ use crate::{LIMIT, within};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The subtree without the numbers and marks that differ from run to run: name to data.
+/// Maps znode names to data, without the sequence numbers and protection marks that vary between
+/// runs.
 type Tree = BTreeMap<String, Vec<u8>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,9 +27,10 @@ enum Strike {
     CutAfter,
     Withhold,
     Spoil(Corruption),
-    /// In time.
+    /// The response is delayed, but arrives before the client times out.
     Delay,
-    /// So late that the connection was given up before, and a new one answers in time.
+    /// The response is delayed until the client abandons the connection. The next connection has no
+    /// delay.
     DelayTooLong,
     Nothing,
 }
@@ -46,7 +48,7 @@ const STRIKES: [Strike; 9] = [
 ];
 
 impl Strike {
-    /// Before the client has an answer that makes sense.
+    /// Returns true if the connection breaks before the client has a usable response.
     fn breaks_the_connection(self) -> bool {
         !matches!(
             self,
@@ -104,7 +106,7 @@ const STEPS: [Step; 12] = [
     Step::Children,
 ];
 
-/// Played when the answer comes too late: one of each kind.
+/// The steps that run with `Strike::DelayTooLong`: one of each kind.
 const LATE_STEPS: [Step; 5] = [
     Step::Create,
     Step::Transact,
@@ -157,7 +159,8 @@ impl Step {
         }
     }
 
-    /// Whether the client finds out by itself what became of it.
+    /// Returns true if the client resolves the step's outcome automatically after a connection
+    /// loss.
     fn is_carried_through(self) -> bool {
         matches!(
             self,
@@ -170,7 +173,7 @@ impl Step {
     }
 }
 
-/// The name without its number and mark; two of one kind differ by a count.
+/// Strips the protection mark from a name and replaces its sequence number with `#`.
 fn plain_name(name: &str) -> String {
     let name = match name.strip_prefix("_c_") {
         Some(marked) => marked.split_once('-').map_or(marked, |(_, name)| name),
@@ -184,8 +187,8 @@ fn plain_name(name: &str) -> String {
     }
 }
 
-/// The tree at one moment: what comes late may come between two reads, so it is looked at until two
-/// looks agree.
+/// Returns a consistent snapshot of the tree. A delayed write may land between two reads, so the
+/// tree is read until two consecutive results agree.
 async fn observe(observer: &Client) -> Tree {
     observer.sync("/").await.unwrap();
     let mut seen = look(observer).await;
@@ -213,7 +216,7 @@ async fn look(observer: &Client) -> Tree {
 
 async fn strike_at(ensemble: &Ensemble, server: u64, strike: Strike, step: Step, round: usize) {
     let context = format!("{strike:?} at {step:?}");
-    // Each server has its own proxy: the observer's is left alone.
+    // Each server has its own proxy, so the fault does not affect the observer.
     let (struck, other) = (ensemble.server(server), ensemble.server(2));
     let root = format!("/r{round}");
     let observer = Client::connect(&other.connect_string()).await.unwrap();
@@ -225,14 +228,15 @@ async fn strike_at(ensemble: &Ensemble, server: u64, strike: Strike, step: Step,
     let builder = Client::builder(&struck.connect_string()).session_timeout(SESSION_TIMEOUT);
     let client = builder.connect().await.unwrap();
     let client = client.with_chroot(&root).unwrap();
-    // What the first server knows from here on is what the observer knows.
+    // After this sync, the client's server has seen all of the observer's writes.
     client.sync("/").await.unwrap();
     let before = observe(&observer).await;
     let mut after = before.clone();
     step.apply(&mut after);
 
     let fault = strike.arm(struck);
-    // What is held back too long arrives when it is given up: after its time, on an old connection.
+    // Lift the delay once the client abandons the connection, so that the delayed data arrives
+    // late, on the old connection.
     let mut states = client.states();
     let give_back = async {
         while states.current().is_connected() {
@@ -265,7 +269,7 @@ async fn strike_at(ensemble: &Ensemble, server: u64, strike: Strike, step: Step,
         Outcome::NotApplied => assert_eq!(found, before, "{truth}"),
         Outcome::Unknown => assert!(found == before || found == after, "{truth}"),
     }
-    // An answer that says "done", and then makes no sense, is not asked for again.
+    // A response that reports success but has a truncated body is not retried.
     let is_cut_off = strike == Strike::Spoil(Corruption::Truncated);
     if strike.breaks_the_connection() && !step.is_carried_through() {
         assert_eq!(outcome, Outcome::Unknown, "{truth}");
@@ -274,7 +278,7 @@ async fn strike_at(ensemble: &Ensemble, server: u64, strike: Strike, step: Step,
     let may_fail = is_struck && (is_cut_off || !step.is_carried_through());
     assert!(played.is_ok() || may_fail, "{truth}");
 
-    // The session has survived it, with what it owns.
+    // The session must have survived the fault, and closing it must remove its ephemeral znodes.
     let alive = tokio::time::timeout(LIMIT, client.sync("/").into_future()).await;
     assert!(matches!(alive, Ok(Ok(_))), "{context}: {alive:?}");
     client.close().await;
@@ -285,16 +289,16 @@ async fn strike_at(ensemble: &Ensemble, server: u64, strike: Strike, step: Step,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_outcome_that_is_reported_is_true_wherever_the_connection_breaks() {
+async fn reported_outcome_is_correct_wherever_the_connection_breaks() {
     let ensemble = Ensemble::start(3).await.unwrap();
     ensemble.wait_for_leader().await.unwrap();
     let pairs = STRIKES
         .into_iter()
         .flat_map(|strike| STEPS.map(|step| (strike, step)))
-        // Each of these takes as long as it takes to give a connection up.
+        // Each `DelayTooLong` round waits for a connection timeout, so only a few are run.
         .filter(|(strike, step)| *strike != Strike::DelayTooLong || LATE_STEPS.contains(step));
     let rounds: Vec<_> = pairs.enumerate().collect();
-    // Two servers are struck side by side, as most of it is waiting.
+    // The rounds mostly wait, so they run against two servers concurrently.
     let strike_all = async |server: u64, parity: usize| {
         for (round, (strike, step)) in rounds.iter().skip(parity).step_by(2) {
             strike_at(&ensemble, server, *strike, *step, *round).await;
@@ -304,7 +308,7 @@ async fn the_outcome_that_is_reported_is_true_wherever_the_connection_breaks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handshake_that_breaks_is_made_again() {
+async fn broken_handshake_is_retried() {
     let ensemble = Ensemble::start(1).await.unwrap();
     let server = ensemble.server(1);
     let attempt = SESSION_TIMEOUT / 4;
@@ -312,7 +316,7 @@ async fn a_handshake_that_breaks_is_made_again() {
         Strike::CutBefore => Some(server.cut_before_next(Which::Handshake)),
         Strike::CutAfter => Some(server.cut_after_commit(Which::Handshake)),
         Strike::Withhold => Some(server.withhold_reply(Which::Handshake)),
-        // It has no xid to be wrong.
+        // A handshake response has no xid.
         Strike::Spoil(Corruption::WrongXid) => None,
         Strike::Spoil(how) => Some(server.corrupt_reply(Which::Handshake, how)),
         Strike::Delay | Strike::DelayTooLong | Strike::Nothing => None,
@@ -326,7 +330,7 @@ async fn a_handshake_that_breaks_is_made_again() {
         let client = within(builder.connect()).await.unwrap();
         first.happened().await.unwrap();
         client.create("/mine", b"").ephemeral().await.unwrap();
-        // And when it resumes its session.
+        // Inject the same fault into the handshake that resumes the session.
         let session = client.session();
         let second = arm(strike).unwrap();
         server.cut_connections();
@@ -338,7 +342,7 @@ async fn a_handshake_that_breaks_is_made_again() {
     }
 }
 
-/// Polls a future so many times; `None` if it has not resolved by then, and is dropped.
+/// Polls `future` up to `times` times. Drops it and returns `None` if it is still pending.
 async fn poll_times<F: Future>(future: F, times: usize) -> Option<F::Output> {
     let mut future = std::pin::pin!(future);
     for _ in 0..times {
@@ -358,7 +362,7 @@ async fn a_dropped_create_leaves_nothing_behind() {
     let client = builder.connect().await.unwrap();
     client.create("/locks", b"").await.unwrap();
     let mut dropped = 0;
-    // Where all is late for good, nothing is ever over.
+    // Skip `DelayTooLong`: this test would keep the delay in place, so no request could complete.
     let strikes = STRIKES
         .into_iter()
         .filter(|strike| *strike != Strike::DelayTooLong);
@@ -373,7 +377,7 @@ async fn a_dropped_create_leaves_nothing_behind() {
                 Some(Err(error)) => assert_eq!(error.outcome(), Outcome::Applied, "{context}"),
                 None => dropped += 1,
             }
-            // A request that was never sent cannot be struck: the next one is.
+            // If the create was never sent, the fault hits the next request instead.
             let gone = async {
                 let mut watch = client.watch("/locks").await.unwrap();
                 while !client.children("/locks").await.unwrap().0.is_empty() {

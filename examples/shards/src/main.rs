@@ -1,21 +1,22 @@
 //! Divides shards among the live workers. Each shard has one worker at a time.
 //!
-//! `shards SERVERS NAME`, once for each worker
+//! Run `shards SERVERS NAME` once for each worker.
 
 use quorate_client::{Client, OnExpiry};
 use quorate_recipes::{CancellationToken, Partition, Partitioner};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// The same for all workers.
+/// The number of shards. All workers must use the same value.
 const SHARDS: usize = 6;
 
-/// A piece of work that was done.
+/// A completed unit of work.
 #[derive(Debug)]
 struct Step {
     worker: String,
     shard: String,
-    /// Greater than that of any worker that had the shard before. What the step writes to should refuse lower ones.
+    /// The fencing token, greater than that of any earlier owner of the shard. The store that the
+    /// step writes to should reject lower tokens.
     token: u64,
 }
 
@@ -42,14 +43,14 @@ async fn main() -> Result<(), Error> {
     works.await?
 }
 
-/// Works on whatever shards are this worker's, until it is asked to end or its session is over for good.
+/// Processes this worker's shards until shutdown, or until the session ends and is not replaced.
 async fn work(
     servers: String,
     name: String,
     shutdown: CancellationToken,
     done: mpsc::Sender<Step>,
 ) -> Result<(), Error> {
-    // Without `keep_lease`, Apache ZooKeeper's clients lose their shards with their connection.
+    // On Apache ZooKeeper, a client without `keep_lease` loses its shards when it disconnects.
     let client = Client::builder(&servers)
         .on_expiry(OnExpiry::NewSession)
         .keep_lease(true)
@@ -69,12 +70,12 @@ async fn work(
                 },
                 None => break,
             },
-            // Those that had to give their shard back.
+            // Reap the tasks whose shard was revoked.
             Some(ended) = tasks.join_next() => ended?,
             () = shutdown.cancelled() => break,
         }
     }
-    // Has all shards given back, and waits for it.
+    // Revokes all shards and waits until they are released.
     mine.leave().await;
     client.close().await;
     Ok(())
@@ -82,7 +83,7 @@ async fn work(
 
 async fn work_on(shard: Partition, worker: String, done: mpsc::Sender<Step>) {
     while !shard.is_revoked() {
-        // Your work: in steps so short that another worker can wait for the end of one.
+        // Do your work here. Keep each step short, because the next owner waits for it to end.
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         let step = Step {
             worker: worker.clone(),
@@ -93,7 +94,7 @@ async fn work_on(shard: Partition, worker: String, done: mpsc::Sender<Step>) {
             break;
         }
     }
-    // The shard is free when it is dropped, here.
+    // Dropping `shard` here releases it.
 }
 
 #[cfg(test)]
@@ -104,7 +105,7 @@ mod tests {
 
     use super::*;
 
-    /// Follows the steps until each worker has so many shards.
+    /// Consumes steps until each worker in `wanted` owns the given number of shards.
     async fn until(steps: &mut mpsc::Receiver<Step>, wanted: &[(&str, usize)]) {
         let mut owners = BTreeMap::<String, Step>::new();
         let has = |owners: &BTreeMap<_, Step>, name| {
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn shards_follow_the_workers_that_come_and_go() -> Result<(), Error> {
+    async fn shards_are_rebalanced_when_workers_join_and_leave() -> Result<(), Error> {
         let server = TestServer::start().await?;
         let (done, mut steps) = mpsc::channel(1);
         let start = |name: &str| {

@@ -77,7 +77,7 @@ pub fn unescaped(written: &str) -> Option<String> {
     Some(name)
 }
 
-/// A key that has been hashed once for all messages.
+/// An HMAC-SHA-256 state with the padded key already hashed, reusable across messages.
 struct Hmac {
     inner: Sha256,
     outer: Sha256,

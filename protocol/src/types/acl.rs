@@ -1,7 +1,8 @@
-//! ACLs: permissions, identities, and the entries that join them.
+//! ACLs: permissions, identities, and the entries that grant a permission to an identity.
 //!
-//! [`AclEntry`] is what a client sends: any numbers, and strings that may be null. [`Acl`] is what a
-//! znode has: entries whose scheme is known and whose id that scheme accepts.
+//! [`AclEntry`] is the unvalidated form that a client sends: any permission bits, and strings that
+//! may be null. [`Acl`] is the validated form that a znode stores: the scheme is known and the id
+//! is valid for it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -43,7 +44,7 @@ impl Perms {
     }
 }
 
-/// The bits of both.
+/// Returns the union of the two sets.
 impl BitOr for Perms {
     type Output = Self;
 
@@ -103,14 +104,14 @@ impl Id {
     }
 }
 
-/// Shows a digest's user and not its hash: a hash can be attacked off line.
+/// Shows a digest's user but omits its hash, which could be cracked offline.
 impl fmt::Debug for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.scheme, shown(&self.scheme, &self.id))
     }
 }
 
-/// The part of an id that may be shown.
+/// Returns the part of an id that is safe to log.
 fn shown<'a>(scheme: &str, id: &'a str) -> &'a str {
     match grantee(scheme, id) {
         ("digest", user) => &id[..id.len() - user.find(':').map_or(0, |at| user.len() - at)],
@@ -118,14 +119,14 @@ fn shown<'a>(scheme: &str, id: &'a str) -> &'a str {
     }
 }
 
-/// The scheme of an entry that znodes get from their parent when they are created. Its id is the scheme and the id of
-/// whom it is for: `inherit:digest:bob:HASH`.
+/// The scheme of entries that a new znode inherits from its parent. The id holds the grantee's
+/// scheme and id: `inherit:digest:bob:HASH`.
 const INHERIT: &str = "inherit";
 
-/// How long the ids of one ACL's inherited entries may be together: each create copies them.
+/// The maximum total length of the ids of an ACL's inherited entries, which every create copies.
 const INHERITED_BYTES_MAX: usize = 4_096;
 
-/// The scheme and the id of whom an entry is for.
+/// Returns the scheme and id that an entry grants access to, without any inheritance marker.
 fn grantee<'a>(scheme: &'a str, id: &'a str) -> (&'a str, &'a str) {
     match scheme {
         INHERIT => id.split_once(':').unwrap_or((id, "")),
@@ -151,7 +152,7 @@ pub struct AclEntry {
     pub id: Option<String>,
 }
 
-/// As [`Id`] shows it.
+/// Omits digest hashes, as [`Id`] does.
 impl fmt::Debug for AclEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = self.scheme.as_deref().unwrap_or("null");
@@ -293,7 +294,7 @@ impl Acl {
     ///
     /// [`InvalidAcl`]. A server reports every variant with the `InvalidAcl` error code.
     pub fn resolve(entries: &[AclEntry], identities: &[Id]) -> Result<Vec<Self>, InvalidAcl> {
-        /// Up to here, comparing with each costs less than a tree.
+        /// Up to this many entries, a linear scan for duplicates is cheaper than a `BTreeSet`.
         const FEW: usize = 8;
         if entries.is_empty() {
             return Err(InvalidAcl::Empty);
@@ -304,7 +305,7 @@ impl Acl {
         let mut resolved: Vec<Self> = Vec::with_capacity(entries.len());
         let mut known = BTreeSet::new();
         let mut push = |acl: Self| {
-            // Most lists have an entry or two, and want no tree.
+            // Most ACLs have one or two entries, so the set is only built for longer ones.
             let is_new = match resolved.len() {
                 0..FEW => !resolved.contains(&acl),
                 FEW => {
@@ -423,8 +424,8 @@ pub fn digest_id(credentials: &[u8]) -> String {
     format!("{}:{hash}", String::from_utf8_lossy(user))
 }
 
-/// Whether Java's `split(":")` makes two parts of it: text behind the first colon, and no second
-/// colon but at the very end.
+/// Returns true if Java's `split(":")` would yield two parts: there is text after the first colon,
+/// and any further colons are trailing.
 fn is_digest_id(id: &str) -> bool {
     let mut parts = id.trim_end_matches(':').split(':');
     parts.next().is_some()
@@ -432,7 +433,7 @@ fn is_digest_id(id: &str) -> bool {
         && parts.next().is_none()
 }
 
-/// The address and the number of leading bits that count.
+/// Parses an `ip` id into an address and a prefix length in bits.
 fn parse_ip_id(id: &str) -> Option<(IpAddr, u32)> {
     let (address, bits) = match id.split_once('/') {
         Some((address, bits)) => (address, Some(bits)),
@@ -447,7 +448,7 @@ fn parse_ip_id(id: &str) -> Option<(IpAddr, u32)> {
     Some((address, bits))
 }
 
-/// Whether `address` lies in the network that an ACL id of the scheme `ip` names.
+/// Returns true if `address` is in the network named by `acl_id`, an id of the `ip` scheme.
 pub fn ip_matches(acl_id: &str, address: &str) -> bool {
     let (Some((network, bits)), Ok(address)) = (parse_ip_id(acl_id), address.parse::<IpAddr>())
     else {
@@ -466,7 +467,7 @@ pub fn ip_matches(acl_id: &str, address: &str) -> bool {
     }
 }
 
-/// Any name without an `@`; otherwise `name@REALM` or `name/host@REALM`, as Kerberos has them.
+/// Accepts any name without an `@`, and the Kerberos forms `name@REALM` and `name/host@REALM`.
 fn is_principal(id: &str) -> bool {
     match id.split_once('@') {
         None => true,
@@ -474,8 +475,8 @@ fn is_principal(id: &str) -> bool {
     }
 }
 
-/// A loose reading of RFC 2253: comma-separated `attribute=value` pairs. It keeps out what can never
-/// match a certificate's subject; equality decides the rest.
+/// Loosely checks RFC 2253 syntax: comma-separated `attribute=value` pairs. This only rejects ids
+/// that can never match a certificate's subject; matching itself uses string equality.
 fn is_distinguished_name(id: &str) -> bool {
     !id.is_empty()
         && split_unescaped(id).all(|part| {

@@ -1,10 +1,10 @@
-//! A double barrier: a number of members begin work together, and end it together.
+//! A double barrier: a fixed number of members start and finish work together.
 //!
-//! The names are those of Curator's `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`: one
-//! ephemeral child for each member, with a UUID or its 32 digits for a name, and `ready`, which is
-//! there while they work. The data of `ready` lists the members at its creation, which also makes a
-//! new version of the directory. So a `ready` that dead members have left behind is recognised, and
-//! deleted only if no other was made meanwhile.
+//! The layout matches Curator's `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`: one
+//! ephemeral child per member, named by a UUID with or without hyphens, and a `ready` child that
+//! exists while they work. The data of `ready` lists the members present at its creation, so a
+//! stale `ready` left by dead members can be recognized. Creating `ready` also increments the
+//! directory's version, so a stale one is deleted only if it has not been replaced.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,9 +23,9 @@ use crate::shared::directory::{Kind, claim_patiently};
 use crate::shared::retry::Retry;
 use crate::shared::waiting::{self, Deadline};
 
-/// The child that lets all in.
+/// The name of the child that opens the barrier.
 const READY: &str = "ready";
-/// The time to find out, after a timeout, whether the member was let in before.
+/// How long a member that timed out may take to withdraw, or to learn that it was already admitted.
 const WITHDRAWAL: Duration = Duration::from_secs(1);
 
 /// The data of [`READY`].
@@ -70,12 +70,12 @@ pub struct DoubleBarrier {
     has_warned: Arc<AtomicBool>,
 }
 
-/// The barrier at one moment.
+/// A snapshot of the barrier's znodes.
 #[derive(Debug)]
 struct View {
     data: Bytes,
     version: i32,
-    /// In their order.
+    /// The members' znode names, sorted.
     members: Vec<String>,
     /// The data of `ready`.
     ready: Option<Bytes>,
@@ -86,11 +86,11 @@ struct View {
 enum Verdict {
     Wait,
     Enter,
-    /// All are there: it is to be made.
+    /// All members have arrived, so `ready` must be created.
     Complete,
-    /// Those who made it are gone.
+    /// `ready` exists, but the members that it lists are gone.
     Stale,
-    /// The member itself is not there.
+    /// This member's own znode does not exist.
     Missing,
 }
 
@@ -108,8 +108,8 @@ impl View {
         };
         let is_current = match serde_json::from_slice::<Roll>(ready) {
             Ok(roll) => roll.members.iter().any(|was| self.members.contains(was)),
-            // Made by another library, which does not list the members: any member beside us will
-            // do.
+            // Another library created `ready` and does not list the members. Treat it as current if
+            // any other member is present.
             Err(_) => wanted <= 1 || self.members.len() > 1,
         };
         if is_current {
@@ -120,7 +120,7 @@ impl View {
     }
 }
 
-/// A UUID, with or without hyphens.
+/// Returns true if `name` is a UUID, with or without hyphens.
 fn is_member(name: &str) -> bool {
     let digits = name.bytes().filter(|byte| *byte != b'-');
     let is_hex = name
@@ -209,7 +209,7 @@ impl DoubleBarrier {
         match entered.await {
             Ok(()) => Ok(Inside { member }),
             Err(error @ Error::TimedOut { .. }) => {
-                // A member that the others have counted is in, however late it learns that.
+                // A member that was already counted has entered, even if it learns so late.
                 let withdrawn = tokio::time::timeout(WITHDRAWAL, self.withdraw(&member)).await;
                 match withdrawn {
                     Ok(Ok(false)) => Ok(Inside { member }),
@@ -253,7 +253,7 @@ impl DoubleBarrier {
         })
     }
 
-    /// Makes the member's znode.
+    /// Creates the member's znode.
     async fn join(&self, member: &Member) -> Result<(), Error> {
         let mut retry = Retry::new(&self.client);
         loop {
@@ -263,8 +263,8 @@ impl DoubleBarrier {
             let create = create.ephemeral().acl(&self.acl[..]).idempotent();
             match create.await {
                 Ok(_) => return Ok(()),
-                // The name is ours alone. If it is of a session that has ended, it will be found
-                // missing.
+                // The name is unique to this member. If the znode belongs to an expired session, a
+                // later read finds it missing and the member rejoins.
                 Err(error) if error.is(Reason::NodeExists) => return Ok(()),
                 // The directory was deleted.
                 Err(error) if error.is(Reason::NoNode) => {}
@@ -290,7 +290,7 @@ impl DoubleBarrier {
             let ready = match ready {
                 Some(Read::Data(data, _)) => Some(data),
                 Some(Read::Failed(Reason::NoNode)) => None,
-                // An error such as a missing permission does not mean that it is absent.
+                // An error such as a missing permission does not mean that `ready` is absent.
                 _ => match waiting::read(&self.client, || self.client.get(&ready_path)).await {
                     Err(error) if !error.is(Reason::NoNode) => return Err(error),
                     _ => continue,
@@ -311,11 +311,11 @@ impl DoubleBarrier {
 
     async fn wait_for_all(&self, member: &Member) -> Result<(), Error> {
         let ready = format!("{}/{READY}", self.path);
-        // Its own data tells of a session that was lost meanwhile: the znode is missing.
+        // If the session is lost later, the loop finds the znode missing and rejoins.
         self.join(member).await?;
         let mut watcher: Option<Watcher> = None;
         loop {
-            // Before the look, so that nothing falls in between.
+            // Set the watch before reading, so that no change is missed.
             if watcher.is_none() {
                 let (_, watching) =
                     waiting::read(&self.client, || self.client.exists(&ready).watch()).await?;
@@ -346,8 +346,9 @@ impl DoubleBarrier {
         }
     }
 
-    /// After `ready` was created: whether the look at it decides. kazoo's members delete it as soon as
-    /// the first of them leaves: then it was there, and we with it, and that has to do.
+    /// After a creation event for `ready`, returns true if the normal re-read should decide.
+    /// Returns false if `ready` is already gone but this member's znode exists, which admits the
+    /// member: kazoo deletes `ready` as soon as its first member leaves.
     async fn is_kept(&self, member: &Member, ready: &str) -> Result<bool, Error> {
         let reads = || self.client.read_many().get(ready).get(&member.path);
         let reads = waiting::read(&self.client, reads).await?;
@@ -355,7 +356,8 @@ impl DoubleBarrier {
         Ok(is_there(0) || !is_there(1))
     }
 
-    /// Lets all in. If another member did, or the answer is lost, the next read tells.
+    /// Opens the barrier by creating `ready`. If another member was first or the response is lost,
+    /// the next read shows the outcome.
     async fn complete(&self, ready: &str, view: View) -> Result<(), Error> {
         let roll = Roll {
             members: view.members,
@@ -366,14 +368,14 @@ impl DoubleBarrier {
         passed(steps.create(ready, roll).acl(&self.acl[..]).await)
     }
 
-    /// Deletes what is left of members that died, unless a new one was made.
+    /// Deletes a stale `ready` left by dead members, unless it has been replaced since `view`.
     async fn clear(&self, ready: &str, view: &View) -> Result<(), Error> {
         let steps = self.client.transaction();
         let steps = steps.check(&self.path).if_version(view.version);
         passed(steps.delete(ready).await)
     }
 
-    /// Gives up; `false` if the member has been counted, and is in.
+    /// Withdraws the member. Returns `false` if it was already counted and has therefore entered.
     async fn withdraw(&self, member: &Member) -> Result<bool, Error> {
         loop {
             let Some(view) = self.view().await? else {
@@ -397,7 +399,7 @@ impl DoubleBarrier {
     }
 }
 
-/// Whether to go on: where others were faster, or an answer was lost, the directory is read again.
+/// Maps a lost race or a lost response to `Ok`, so that the caller re-reads the directory.
 fn passed<T>(result: Result<T, ClientError>) -> Result<(), Error> {
     match result {
         Ok(_) => Ok(()),
@@ -409,7 +411,7 @@ fn passed<T>(result: Result<T, ClientError>) -> Result<(), Error> {
         {
             Ok(())
         }
-        // If no other session follows, the read says so.
+        // If no new session follows, the next read fails.
         Err(error) if error.is_retryable() || error.needs_new_session() => Ok(()),
         Err(error) if error.outcome() == Outcome::Unknown => Ok(()),
         Err(error) => Err(error.into()),
@@ -432,7 +434,7 @@ fn members_of(names: Vec<String>, has_warned: &AtomicBool) -> Vec<String> {
     members
 }
 
-/// A member's znode: deleted if this is dropped.
+/// A member's znode, which is deleted on drop.
 #[derive(Debug)]
 struct Member {
     client: Client,
@@ -441,16 +443,16 @@ struct Member {
     name: String,
     runtime: Handle,
     has_warned: Arc<AtomicBool>,
-    /// Or may be.
+    /// True if the znode exists or may exist.
     is_there: bool,
-    /// The members of its round.
+    /// The members that were present when this one entered.
     entered_with: OnceLock<Vec<String>>,
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
         if self.is_there {
-            // It may be dropped outside of the runtime.
+            // The member may be dropped outside the runtime.
             let _runtime = self.runtime.enter();
             drop(self.client.delete(&self.path).guaranteed().send());
         }
@@ -498,7 +500,8 @@ impl Inside {
 
 impl Member {
     async fn leave(&mut self) -> Result<(), Error> {
-        // Those of the next round may be there before this one has seen the end of its own.
+        // Track only this round's members: those of the next round may arrive before this member
+        // has seen its own round end.
         let mut round: Option<Vec<String>> = None;
         loop {
             let read = waiting::read(&self.client, || self.client.children(&self.directory)).await;
@@ -508,13 +511,13 @@ impl Member {
                 Err(error) => return Err(error.into()),
             };
             let round = round.get_or_insert_with(|| match self.entered_with.get() {
-                // Its session has ended, so the others may be in the next round already.
+                // This member's session has ended, so the next round may have begun.
                 Some(members) if !all.contains(&self.name) => members.clone(),
                 _ => all.clone(),
             });
             round.retain(|member| all.contains(member));
             let is_there = round.contains(&self.name);
-            // The first goes last, and with it `ready`.
+            // The first member in name order leaves last and deletes `ready`.
             let awaited = match (&round[..], is_there) {
                 ([], _) => {
                     self.is_there = false;
@@ -543,14 +546,14 @@ impl Member {
 
     async fn delete(&self) -> Result<(), Error> {
         match self.client.delete(&self.path).guaranteed().await {
-            // It has gone with its session.
+            // The znode was deleted with its session.
             Err(error) if error.needs_new_session() => Ok(()),
             deleted => Ok(deleted?),
         }
     }
 
-    /// Deletes `ready` with the last member, and only then, so that a new round keeps its own. If
-    /// others have come meanwhile it stays: they find out whether it is theirs.
+    /// Deletes the last member's znode and `ready` atomically, so that a new round's `ready` is
+    /// never deleted. If new members have arrived, `ready` is left for them to check for staleness.
     async fn be_the_last(&mut self, is_alone: bool) -> Result<(), Error> {
         if !is_alone {
             return self.delete().await;
@@ -559,7 +562,7 @@ impl Member {
         let steps = self.client.transaction().delete(&ready);
         match steps.delete(&self.path).await {
             Ok(_) => {}
-            // Another library's member has deleted it before.
+            // A member using another library has already deleted `ready`.
             Err(error) if error.is(Reason::NoNode) && error.target().index() == Some(0) => {
                 self.delete().await?;
             }
@@ -583,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn only_all_members_or_a_ready_that_is_current_let_one_in() {
+    fn verdict_admits_only_with_all_members_or_a_current_ready() {
         let roll = Some(r#"{"members":["a","b"]}"#);
         for (members, ready, expected) in [
             (&["a"][..], None, Verdict::Wait),
@@ -591,18 +594,18 @@ mod tests {
             (&["a", "b", "c"], None, Verdict::Complete),
             (&["b", "c"], None, Verdict::Missing),
             (&["a", "b"], roll, Verdict::Enter),
-            // The other has left, or died, before this one has looked.
+            // The other member left or died before this one read the barrier.
             (&["a"], roll, Verdict::Enter),
             (&["b"], roll, Verdict::Missing),
-            // Left behind by those who died.
+            // A stale `ready`, left by dead members.
             (&["a"], Some(r#"{"members":["x","y"]}"#), Verdict::Stale),
-            // One more, while the others work.
+            // An extra member arrives while the others are working.
             (
                 &["a", "x"],
                 Some(r#"{"members":["x","y"]}"#),
                 Verdict::Enter,
             ),
-            // Another library's.
+            // A `ready` created by another library.
             (&["a", "x"], Some("10.0.0.7"), Verdict::Enter),
             (&["a"], Some(""), Verdict::Stale),
         ] {

@@ -1,4 +1,4 @@
-//! A run of a periodic job, as the work sees it.
+//! The context of one run of a periodic job.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,17 +22,17 @@ use crate::{Cause, Error, FencingToken, Lease};
 pub struct JobRun {
     lease: Lease,
     path: Arc<str>,
-    /// As it began.
+    /// The job's status at the start of this run.
     begun: Arc<JobStatus>,
     began: Instant,
     written: Arc<Mutex<Written>>,
     /// The task that runs the closure, which sees the errors of its own steps.
     task: Option<tokio::task::Id>,
-    /// The stop signal has dropped a step of another task.
+    /// Set when the stop signal drops a step that runs in a spawned task.
     has_dropped_step: Arc<AtomicBool>,
 }
 
-/// The record as this run has written it last.
+/// The job record as this run last wrote it.
 #[derive(Debug)]
 struct Written {
     status: JobStatus,
@@ -47,7 +47,7 @@ impl AsRef<Lease> for JobRun {
 }
 
 impl JobRun {
-    /// Puts the run on record.
+    /// Starts a run and writes it to the job record.
     pub(crate) async fn begin(
         lease: Lease,
         path: &str,
@@ -183,7 +183,7 @@ impl JobRun {
 
     /// Returns true if the run was signalled to stop, other than for its own failure.
     fn was_told(&self) -> bool {
-        // What the clock shows, the task that watches over the lease may not have noticed yet.
+        // Check the clock now: the lease's monitoring task may not have noticed a deadline yet.
         self.lease.look();
         !matches!(
             self.lease.cause(),
@@ -216,7 +216,7 @@ impl JobRun {
         Error::Stopped { path, reason }
     }
 
-    /// Changes the record, if the job is still held.
+    /// Updates the job record, provided that this runner still holds the job.
     pub(crate) async fn write(&self, change: impl FnOnce(&mut JobStatus)) -> Result<(), Error> {
         let client = self.lease.client();
         let mut written = self.written.lock().await;
@@ -244,7 +244,8 @@ impl JobRun {
                 }
                 Err(error) => return Err(error.into()),
             }
-            // It was applied and the answer lost, or somebody has written by hand.
+            // Either the write was applied and its response lost, or the record was edited
+            // manually.
             let (found, stat): (_, Stat) = waiting::read(client, || client.get(&self.path)).await?;
             written.version = stat.version;
             if *found == *data {

@@ -1,4 +1,4 @@
-//! Acquiring: from a request to a guard, for all locks, permits and elections.
+//! Acquisition of locks, permits and leadership: turns a request into a guard.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -32,9 +32,9 @@ use crate::lock::wait_queue::wait_limit::{ATTEMPT_MIN, Obstacle, WaitLimit, Wait
 use crate::shared::directory::{Kind, Lifetime};
 use crate::shared::waiting::{FAR, while_connected};
 
-/// The time to read who holds it, for the error of a request that was refused.
+/// The time allowed for reading the holder's identity, to report it in an acquisition error.
 const HOLDER_LIMIT: Duration = Duration::from_secs(1);
-/// How often the holder is read within that time.
+/// The maximum number of reads of the holder within `HOLDER_LIMIT`.
 const HOLDER_READS: u32 = 20;
 
 /// A pending request for a lock or permit. Awaiting it returns a [`Guard`].
@@ -66,7 +66,7 @@ pub struct Acquire {
     pub(crate) wait_limit: WaitLimit,
     /// Written to the record with the grant.
     pub(crate) value: Option<String>,
-    /// Of a semaphore.
+    /// Set only for a semaphore.
     pub(crate) permits: Option<Permits>,
     /// The candidate queues with the lowest rank, which leaders of release 0.2.0 understand too.
     pub(crate) is_penalized: bool,
@@ -165,7 +165,8 @@ impl Acquire {
             if !confirms || obstacle != Obstacle::Contender {
                 return Ok(obstacle);
             }
-            // A silent server hides a release, so the request keeps its place for as long as leaving that server takes.
+            // An unresponsive server can hide a release, so the request keeps its place long enough
+            // for the client to fail over to another server.
             let bound = attempt.max(schedule.session_timeout / 2);
             match tokio::time::timeout(bound, self.confirm_holder(&waiting)).await {
                 Ok(Some(holder)) => Err(self.held_by(holder, limit)),
@@ -241,7 +242,7 @@ impl Acquire {
         }
     }
 
-    /// Why it was not obtained within `waited`.
+    /// Returns the error that explains why the lock was not acquired within `waited`.
     async fn late(&self, waited: Duration, obstacle: Obstacle, schedule: Schedule) -> Error {
         let (client, path) = (self.options.client(), &self.options.line.path);
         if !client.state().is_connected()
@@ -280,7 +281,7 @@ impl Acquire {
         }
     }
 
-    /// Who holds it, if it is not to be had.
+    /// Returns the holder that blocks this request, or `None` if there is none.
     async fn in_the_way(&self) -> Result<Option<Holder>, Error> {
         if self.has_permit().await? && self.is_free(None).await? {
             return Ok(None);
@@ -289,7 +290,7 @@ impl Acquire {
         let Some(holder) = line.holder().await? else {
             return Ok(None);
         };
-        // It may be the place that was given up just now.
+        // The apparent holder may be this request's own znode, which was just abandoned.
         let node = line.child(&holder.node);
         let session = line.client.session();
         let is_own = { line.client.exists(&node).await? }
@@ -297,7 +298,7 @@ impl Acquire {
         Ok((!is_own || held_here::is_held(&node)).then_some(holder))
     }
 
-    /// The line to wait in.
+    /// Returns the wait queue that this request joins.
     fn line(&self) -> &Contenders {
         let locks = self.permits.as_ref().map(|permits| &permits.locks);
         locks.unwrap_or(&self.options.line)
@@ -363,7 +364,8 @@ impl Acquire {
         if let Some(permits) = &self.permits {
             permits.agree(&self.options.line).await?;
         }
-        // Of a semaphore, those in front of the line may take the next permits.
+        // A semaphore's waiters queue as exclusive contenders; those at the front take the next
+        // permits.
         let role = match self.role {
             Role::Permit => Role::Exclusive,
             role => role,
@@ -412,7 +414,7 @@ impl Acquire {
         self.take(place, None, waiting).await
     }
 
-    /// Whether a semaphore has a permit left.
+    /// Returns false only for a semaphore that has no free permit.
     async fn has_permit(&self) -> Result<bool, Error> {
         match &self.permits {
             None => Ok(true),
@@ -437,7 +439,7 @@ impl Acquire {
         })
     }
 
-    /// We are first: makes us the holder.
+    /// Turns `place`, which is at the front of the queue, into a grant.
     async fn take(
         &self,
         mut place: Place,
@@ -512,7 +514,7 @@ impl Acquire {
             return Err(self.would_block().await);
         }
         let schedule = self.prove_session(&place).await?;
-        // Another in line may now look for a permit.
+        // Let the next queued contender try for a permit.
         drop(first);
         let grant = Grant::of(place.created);
         Guard::new(
@@ -524,12 +526,13 @@ impl Acquire {
         )
     }
 
-    /// Waits until the session is proven well before its renew deadline, so that a holder is not told to
-    /// stop as soon as it begins. After a while of silence, against Apache ZooKeeper, this takes up to a
-    /// quarter of the session's timeout: only what was sent that long before a heartbeat is proven by it.
+    /// Waits until the session is confirmed well ahead of its renew deadline, so that a new holder
+    /// does not get the stop signal immediately. On Apache ZooKeeper, after an idle period, this
+    /// takes up to a quarter of the session timeout, because a heartbeat confirms only requests
+    /// sent at least that long before it.
     async fn prove_session(&self, place: &Place) -> Result<Schedule, Error> {
         let line = &self.options.line;
-        // The session that there is now may be another than when this was begun.
+        // Recompute the schedule: the session may have changed since the acquisition began.
         let schedule = self.options.schedule()?;
         while !self.is_proven(place, schedule)? {
             line.client.sync(&line.path).await?;
@@ -548,8 +551,8 @@ impl Acquire {
         Ok(matches!(phase, Phase::Held { left } if left >= schedule.session_timeout / 24))
     }
 
-    /// Waits for the lock delay if the last holder was lost and did not give it back: requests that
-    /// it had sent may still arrive somewhere.
+    /// Waits for the lock delay if the last holder was lost without releasing, because its requests
+    /// may still be in flight.
     async fn wait_out_lock_delay(&self, place: &Place, waiting: &Waiting) -> Result<(), Error> {
         let (line, delay) = (&self.options.line, self.options.lock_delay);
         let Some(seen) = line.read_record().await? else {
@@ -563,9 +566,10 @@ impl Acquire {
             return Ok(());
         }
         let delay = match self.wait_limit {
-            // By a clock that never jumps.
+            // Wait the full delay, on the monotonic clock.
             WaitLimit::Forever => delay,
-            // Those who give up before it is over would never get the lock.
+            // Subtract the time since the loss, or callers whose wait limit is shorter than the
+            // delay would never get the lock.
             _ => delay.saturating_sub(line.lost_for(place, &seen).await?),
         };
         if self.wait_limit == WaitLimit::DoNotWait && !delay.is_zero() {
@@ -595,13 +599,14 @@ impl Acquire {
         }
     }
 
-    /// The identity of the holder, or of the first in line; empty if it cannot be read.
+    /// Returns the identity of the holder or the first queued contender; empty if it cannot be
+    /// read.
     async fn holder(&self) -> String {
         let holder = self.holders().holder().await.ok().flatten();
         holder.map_or_else(String::new, |holder| holder.identity)
     }
 
-    /// The line whose first ones hold it.
+    /// Returns the queue that contains the holders: for a semaphore, its leases.
     fn holders(&self) -> &Contenders {
         let leases = self.permits.as_ref().map(|permits| &permits.leases);
         leases.unwrap_or(&self.options.line)

@@ -1,6 +1,6 @@
-//! The children of a directory as entries of a recipe: read once, or followed.
+//! Reads or watches the children of a directory as the entries of a recipe.
 //!
-//! Other children are left alone, and logged once.
+//! Unrecognized children are ignored. A watcher logs each of them once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,21 +11,22 @@ use quorate_client::{Client, Reason, Stat, Zxid};
 use crate::Error;
 use crate::shared::directory::{Kind, refuse_others};
 
-/// Reads under way at a time.
+/// The maximum number of reads in flight.
 const PIPELINED: usize = 256;
-/// Unknown children that are named in the log.
+/// The maximum number of unrecognized children that are logged.
 const STRANGERS_MAX: usize = 64;
 
 /// A child of the directory, as a recipe reads it.
 pub(crate) trait Entry: Clone + Eq {
-    /// `None`: it is not the recipe's.
+    /// Parses a child. Returns `None` if it does not belong to the recipe.
     fn read(name: &str, data: &Bytes, stat: &Stat) -> Option<Self>;
 
-    /// The write that created it: another one is another entry.
+    /// Returns the zxid that created the znode. A recreated znode counts as a different entry.
     fn created(&self) -> Zxid;
 }
 
-/// Reads all entries, in the order of their creation. Not of one moment. No directory has none.
+/// Reads all entries in creation order. The listing is not atomic. A missing directory has no
+/// entries.
 pub(crate) async fn read<E: Entry>(
     client: &Client,
     directory: &str,
@@ -76,14 +77,14 @@ pub(crate) enum Step<E> {
     Resynced(Vec<Step<E>>),
 }
 
-/// The entries, and how they change.
+/// A directory's entries, kept up to date by a watch.
 #[derive(Debug)]
 pub(crate) struct Follow<E> {
     directory: String,
     tree: Tree,
     entries: BTreeMap<String, E>,
     ready: VecDeque<(String, Step<E>)>,
-    /// The names that were logged.
+    /// The unrecognized children that were already logged.
     strangers: BTreeSet<String>,
 }
 
@@ -104,12 +105,13 @@ impl<E: Entry> Follow<E> {
         Ok(follow)
     }
 
-    /// By name, as the last `next` left them.
+    /// Returns the entries by name, as of the last `next`.
     pub(crate) fn entries(&self) -> &BTreeMap<String, E> {
         &self.entries
     }
 
-    /// As [`Tree::next`], but the end of a session is no error if another follows. Cancel safe.
+    /// Like [`Tree::next`], but session expiry is not an error if a new session follows. Cancel
+    /// safe.
     pub(crate) async fn next(&mut self) -> Option<Result<Step<E>, quorate_client::Error>> {
         loop {
             if let Some((name, step)) = self.ready.pop_front() {
@@ -122,10 +124,10 @@ impl<E: Entry> Follow<E> {
                 }
                 return Some(Ok(step));
             }
-            // It ends when there will be no other session.
+            // The tree's stream ends when no new session will follow.
             let change = self.tree.next().await?;
             match change {
-                // The next session will show what is so.
+                // The tree resyncs in the next session.
                 Err(error) if error.needs_new_session() => {}
                 Err(error) => return Some(Err(error)),
                 Ok(Change::Resynced(_)) => return Some(Ok(self.resynced())),
@@ -140,7 +142,7 @@ impl<E: Entry> Follow<E> {
                         self.note(&name, None);
                     }
                 }
-                // Changes of later versions of the client.
+                // Ignore variants added by later versions of the client.
                 Ok(_) => {}
             }
         }
@@ -158,7 +160,7 @@ impl<E: Entry> Follow<E> {
         self.ready.extend(steps.map(|step| (name.to_owned(), step)));
     }
 
-    /// The name of a child of the directory.
+    /// Returns the name in `path` if it is a direct child of the directory.
     fn name_of(&self, path: &str) -> Option<String> {
         let directory = self.directory.strip_suffix('/').unwrap_or(&self.directory);
         let name = path.strip_prefix(directory)?.strip_prefix('/')?;
@@ -198,7 +200,7 @@ impl<E: Entry> Follow<E> {
     }
 }
 
-/// The change of one znode, in steps.
+/// Returns the steps that describe the change of one znode from `old` to `new`.
 fn step<E: Entry>(old: Option<E>, new: Option<E>) -> Vec<Step<E>> {
     match (old, new) {
         (None, None) => Vec::new(),
@@ -227,7 +229,7 @@ fn difference<E: Entry>(old: &BTreeMap<String, E>, new: &BTreeMap<String, E>) ->
 mod tests {
     use super::*;
 
-    /// The writes that created and changed it.
+    /// An entry's name, creation zxid and modification zxid.
     #[derive(Clone, Debug, PartialEq, Eq)]
     struct Pair(&'static str, i64, i64);
 
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_says_what_went_came_came_back_and_changed() {
+    fn difference_reports_removed_added_recreated_and_updated_entries() {
         let old = entries(&[
             Pair("a", 1, 1),
             Pair("b", 2, 2),

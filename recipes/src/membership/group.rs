@@ -1,8 +1,9 @@
 //! Group membership: each member is an ephemeral znode in the group's directory.
 //!
-//! The znode's name is the member's id, its data is the member's, to the byte: so members in other
-//! languages need no more than an ephemeral znode. Of two that want the same id the first has it.
-//! Children that are not ephemeral are no members: they are left alone, and logged once.
+//! The znode's name is the member's id and its data is the member's data, unchanged, so a member in
+//! another language only needs to create an ephemeral znode. If two members want the same id, the
+//! first gets it. Children that are not ephemeral are not members: they are ignored and logged
+//! once.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -90,7 +91,7 @@ impl Group {
         Self::of_kind(client, path, Kind::Group)
     }
 
-    /// As a part of another recipe, whose mark the directory has.
+    /// Creates a group that is part of another recipe, whose `kind` marks the directory.
     pub(crate) fn of_kind(client: &Client, path: &str, kind: Kind) -> Self {
         Self {
             client: client.clone(),
@@ -193,7 +194,7 @@ impl Join {
             node.present().await?;
             return Ok(Membership { id: self.id, node });
         };
-        // Dropped with the future, and the znode with it.
+        // On timeout, the node handle is dropped with the future, which deletes the znode.
         let mut last = None;
         let joined = tokio::time::timeout(limit, async {
             let node = self.begin().await?;
@@ -240,7 +241,7 @@ impl IntoFuture for Join {
     }
 }
 
-/// Checks the name of one znode: no path, and nothing that has another meaning in one.
+/// Checks that `name` is a single path component: not empty, `.` or `..`, and without a slash.
 pub(crate) fn check_name(name: &str, what: &str) -> Result<(), Error> {
     if name.is_empty() || name.contains('/') || name == "." || name == ".." {
         return Err(Error::InvalidArgument(format!(
@@ -371,7 +372,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_one_znode_below_its_directory() {
+    fn check_name_accepts_only_a_single_path_component() {
         for name in ["", "a/b", "/", ".", ".."] {
             assert!(check_name(name, "a name").is_err(), "{name:?}");
         }

@@ -1,8 +1,9 @@
-//! An ephemeral znode that is created again whenever it is gone.
+//! An ephemeral znode that is recreated whenever it disappears.
 //!
-//! A task, which the handle owns, creates it, and creates it again after the session has expired,
-//! or when it or a znode above it was deleted. The task never writes to a znode that it has not
-//! created itself, and never deletes one: it knows its own by the owning session and the czxid.
+//! A background task, owned by the handle, creates the znode and recreates it after session expiry
+//! or after the znode or an ancestor is deleted. The task recognizes its own znode by the owning
+//! session and the czxid. It never writes to another znode, and deletes one only if it belongs to a
+//! session passed to `former_session`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,9 +17,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::Error;
 use crate::shared::retry::Retry;
 
-/// Earlier sessions of our own that are remembered. Each is gone moments after the next began.
+/// How many of this client's earlier sessions are remembered. Each ends soon after the next begins.
 const FORMER_MAX: usize = 8;
-/// Attempts in a row at a znode that others change each time, before there is a pause.
+/// The number of consecutive attempts that may conflict with other clients before a pause.
 const ATTEMPTS_MAX: u32 = 16;
 
 /// A builder for an ephemeral znode that is recreated automatically whenever it disappears.
@@ -173,7 +174,7 @@ pub enum Absent {
 }
 
 impl Absent {
-    /// Whether the keeper can end this by itself.
+    /// Returns true if this state is transient: the keeper resolves it automatically.
     fn passes(&self) -> bool {
         matches!(
             self,
@@ -238,9 +239,9 @@ struct Wanted {
 #[derive(Clone)]
 struct Status {
     state: NodeState,
-    /// The number of the wish that this is about.
+    /// The `Wanted::number` that `state` refers to.
     tried: u64,
-    /// Why it could not be deleted in the end.
+    /// The error from the final delete, if it failed.
     unclean: Option<quorate_client::Error>,
 }
 
@@ -325,7 +326,7 @@ impl KeptNode {
     pub async fn close(self) -> Result<(), Error> {
         self.stop.cancel();
         let mut status = self.shared.status.clone();
-        // It ends when the keeper does.
+        // The channel closes when the keeper has finished.
         while status.changed().await.is_ok() {}
         let unclean = status.borrow().unclean.clone();
         unclean.map_or(Ok(()), |error| Err(error.into()))
@@ -358,7 +359,7 @@ impl NodeStates {
     }
 }
 
-/// The task.
+/// The background task that maintains the znode.
 struct Keeper {
     client: Client,
     path: String,
@@ -366,25 +367,25 @@ struct Keeper {
     stop: CancellationToken,
     wanted: watch::Receiver<Wanted>,
     status: watch::Sender<Status>,
-    /// The one that the last attempt was made with.
+    /// The session of the last attempt.
     session: Option<SessionId>,
-    /// Those of this client before it.
+    /// This client's sessions before `session`.
     former: Vec<SessionId>,
-    /// Those that we were told of.
+    /// The sessions passed to `former_session`.
     given: Vec<SessionId>,
-    /// The write that created it.
+    /// The czxid of the znode that this keeper created.
     mine: Option<Zxid>,
     /// A create was sent, and its outcome is not known.
     unsure: bool,
-    /// The number of the last `set` that is done.
+    /// The number of the last `set` that was applied.
     done: u64,
 }
 
 /// The result of an attempt.
 enum Found {
-    /// It is there, or has to be waited for: the watch tells when that changes.
+    /// The znode is up to date, or another one is in the way. Wait for the watch to fire.
     Settled,
-    /// Look again, now.
+    /// Read the znode again immediately.
     Again,
 }
 
@@ -394,7 +395,8 @@ impl Keeper {
         let mut watch = None;
         let stop = self.stop.clone();
         while !stop.is_cancelled() {
-            // Not cancelled in the middle: what was sent has to be known before it can be undone.
+            // Never cancel `settle` midway: a request's outcome must be known before it can be
+            // undone.
             let Err(error) = self.settle(&mut watch).await else {
                 retry.reset();
                 let Some(events) = watch.as_mut() else {
@@ -402,10 +404,10 @@ impl Keeper {
                 };
                 tokio::select! {
                     () = stop.cancelled() => break,
-                    // New data, or the end. The sender goes with the handle.
+                    // New data was set, or the handle was dropped along with the sender.
                     _ = self.wanted.changed() => {}
-                    // It is read again, whatever the event. When the session is over, a request
-                    // says so.
+                    // Any event triggers a re-read. If the session has ended, the next request
+                    // reports that.
                     event = events.next() => if event.is_err() {
                         watch = None;
                     },
@@ -435,14 +437,14 @@ impl Keeper {
         self.finish(unclean);
     }
 
-    /// Publishes the last state.
+    /// Publishes the final state.
     fn finish(&mut self, unclean: Option<quorate_client::Error>) {
         let status = Status {
             state: NodeState::Absent(Absent::Closed),
             tried: self.status.borrow().tried,
             unclean,
         };
-        // Readers wait for the end of the channel.
+        // Replace the sender to close the channel, which `close` waits for.
         let (silent, _) = watch::channel(status.clone());
         std::mem::replace(&mut self.status, silent).send_replace(status);
     }
@@ -464,7 +466,7 @@ impl Keeper {
         }
     }
 
-    /// Does what can be done, until there is something to wait for.
+    /// Creates or updates the znode, retrying until only a watch event can bring further progress.
     async fn settle(
         &mut self,
         watch: &mut Option<WatchStream>,
@@ -500,7 +502,7 @@ impl Keeper {
             let set = self.client.set(&self.path, &wanted.data);
             match set.if_version(stat.version).await {
                 Ok(_) => {}
-                // Others were faster.
+                // Another client changed or deleted the znode first.
                 Err(error) if error.is(Reason::BadVersion) || error.is(Reason::NoNode) => {
                     return Ok(Found::Again);
                 }
@@ -530,7 +532,7 @@ impl Keeper {
         }
     }
 
-    /// Done, unless there is a new request.
+    /// Returns `Settled` unless `set` was called again in the meantime.
     fn settled(&self) -> Found {
         if self.wanted.borrow().number == self.done {
             Found::Settled
@@ -557,7 +559,7 @@ impl Keeper {
 
     async fn look(&mut self) -> Result<Option<(Bytes, Stat)>, quorate_client::Error> {
         if self.unsure {
-            // The server may be behind the one that was lost.
+            // This server may lag behind the one that received the create.
             self.client.sync(&self.path).await?;
         }
         match self.client.get(&self.path).await {
@@ -576,19 +578,20 @@ impl Keeper {
             return false;
         }
         if self.unsure {
-            // It was not there before we sent the create, and our session's is there now.
+            // The znode was absent before the create and now belongs to this session, so the create
+            // was applied.
             self.unsure = false;
             self.mine = Some(stat.czxid);
         }
         self.mine == Some(stat.czxid)
     }
 
-    /// The znode that is there is not ours, or no longer.
+    /// Handles an existing znode that this keeper does not own.
     async fn wait_or_remove(&mut self, stat: &Stat) -> Result<Found, quorate_client::Error> {
         let owner = SessionId::new(stat.ephemeral_owner);
         match owner {
             Some(owner) if self.former.contains(&owner) => {
-                // It is over, and about to be cleaned up.
+                // That session has ended, so the servers are about to delete the znode.
                 self.publish(NodeState::Absent(Absent::FormerSession(owner)));
             }
             Some(owner) if self.given.contains(&owner) && Some(owner) != self.session => {
@@ -614,7 +617,7 @@ impl Keeper {
         let create = self.client.create(&self.path, &wanted.data).ephemeral();
         match create.acl(self.acl.clone()).await {
             Ok(created) => {
-                // Known better than the client's present session.
+                // Use the owner from the response: the client's session may have changed.
                 self.session = SessionId::new(created.stat.ephemeral_owner);
                 self.mine = Some(created.stat.czxid);
                 self.done = wanted.number;
@@ -638,7 +641,7 @@ impl Keeper {
         }
     }
 
-    /// Deletes what is ours. Goes on until it is gone, or its session is.
+    /// Deletes this keeper's znode, retrying until the znode or its session is gone.
     async fn retire(&mut self) -> Result<(), quorate_client::Error> {
         let mut retry = Retry::new(&self.client);
         loop {
@@ -650,8 +653,9 @@ impl Keeper {
                 Ok(()) => return Ok(()),
                 Err(error) if error.is(Reason::BadVersion) => {}
                 Err(error) if error.needs_new_session() => return Ok(()),
-                // No server for the session's timeout: it is gone, or it goes. Unless all servers
-                // stood still meanwhile: the caller waits no longer, and this goes on.
+                // No server was reachable for a session timeout, so the znode expires with the
+                // session, unless all servers were stalled. Unblock the caller, but keep trying for
+                // that case.
                 Err(quorate_client::Error::TimedOut { .. }) => self.finish(None),
                 Err(error) if error.is_retryable() || error.outcome() == Outcome::Unknown => {
                     let session = self.session;

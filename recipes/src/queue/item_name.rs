@@ -1,7 +1,8 @@
 //! The names of items in a queue, and their order.
 //!
-//! The server numbers them. Its counter may wrap: ZooKeeper goes on below zero, Quorate beyond 31 bits,
-//! so numbers are compared by their distance, as serial numbers.
+//! The server assigns the sequence numbers. On overflow, ZooKeeper's counter wraps to negative
+//! values and Quorate's continues beyond 31 bits, so numbers are compared by serial number
+//! arithmetic.
 
 use crate::shared::sequence::{Number, parse_number};
 
@@ -16,11 +17,11 @@ pub(crate) enum Style {
     Time,
 }
 
-/// An item of the directory.
+/// A queue item, parsed from its znode name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) name: String,
-    /// The priority or the time, which count before the number. Lower is first.
+    /// The priority or due time, which takes precedence over the number. Lower sorts first.
     pub(crate) rank: u64,
     number: Number,
 }
@@ -34,7 +35,7 @@ impl Style {
         }
     }
 
-    /// `None`: no item.
+    /// Returns `None` if `name` is not an item name of this style.
     pub(crate) fn parse(self, name: &str) -> Option<Entry> {
         let (rank, number) = match self {
             Self::Plain => (0, name.strip_prefix("qn-")?),
@@ -55,7 +56,7 @@ impl Style {
 
 /// Sorts by rank, then by arrival.
 pub(crate) fn order(entries: &mut [Entry]) {
-    // Numbers that are in the directory together lie within half of their range.
+    // The numbers in a directory lie within half the range of each other, so any can be the pivot.
     let Some(pivot) = entries.first().map(|entry| entry.number) else {
         return;
     };
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_go_on_in_order_when_they_wrap() {
+    fn order_is_preserved_when_numbers_wrap() {
         assert_eq!(
             sorted(
                 Style::Plain,
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_name_is_no_item() {
+    fn parse_rejects_foreign_names() {
         for name in [
             "",
             "qn-1",

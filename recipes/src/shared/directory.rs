@@ -1,7 +1,7 @@
-//! Ownership of znodes: how a recipe knows its own from those of other recipes.
+//! Znode ownership: how a recipe distinguishes its znodes from those of other recipes.
 //!
-//! A recipe that keeps its own record in the znode's data marks it with its name (the key `recipe`
-//! of a JSON object). Recipes that keep the user's data have no mark, and only refuse marked
+//! A recipe that stores its own record in a znode marks the znode with its kind, under the key
+//! `recipe` of a JSON object. Recipes that store user data write no mark, and only reject marked
 //! znodes.
 
 use std::fmt;
@@ -77,7 +77,7 @@ impl fmt::Display for Kind {
 /// The data that a recipe accepts in its znode, for error messages.
 pub(crate) const RECORD_OR_EMPTY: &str = "a recipe record or empty data";
 
-/// The mark alone, whatever else the object has.
+/// The `recipe` field of a record. All other fields are ignored.
 #[derive(serde::Deserialize)]
 struct Mark {
     recipe: Kind,
@@ -85,7 +85,7 @@ struct Mark {
 
 /// The recipe that has marked the znode, if one has.
 pub(crate) fn owner(data: &[u8]) -> Option<Kind> {
-    // serde would take `["lock"]` for one, too.
+    // Require an object, because serde would also accept the array `["lock"]`.
     if !data.trim_ascii_start().starts_with(b"{") {
         return None;
     }
@@ -93,7 +93,7 @@ pub(crate) fn owner(data: &[u8]) -> Option<Kind> {
     mark.ok().map(|mark| mark.recipe)
 }
 
-/// Fails if another recipe has marked the znode whose data this is.
+/// Fails if `data` carries the mark of another recipe.
 pub(crate) fn refuse_others(path: &str, data: &[u8], wanted: Kind) -> Result<(), Error> {
     match owner(data) {
         Some(found) if found != wanted => Err(Error::OtherRecipe {
@@ -105,8 +105,8 @@ pub(crate) fn refuse_others(path: &str, data: &[u8], wanted: Kind) -> Result<(),
     }
 }
 
-/// Fails if the data is another recipe's, or something that would be lost if the recipe wrote its
-/// own. Empty data is accepted: other libraries leave their directories so.
+/// Fails if `data` belongs to another recipe, or is unrecognized data that this recipe would
+/// overwrite. Empty data is accepted, because other libraries leave their directories empty.
 pub(crate) fn refuse_strangers(path: &str, data: &[u8], wanted: Kind) -> Result<(), Error> {
     refuse_others(path, data, wanted)?;
     if owner(data).is_none() && !data.is_empty() {
@@ -119,20 +119,21 @@ pub(crate) fn refuse_strangers(path: &str, data: &[u8], wanted: Kind) -> Result<
     Ok(())
 }
 
-/// Makes sure that the znode exists, and is not another's. One that is created is marked.
+/// Ensures that the znode exists and holds no foreign data. A newly created znode is marked with
+/// `kind`.
 ///
 /// Cancel safe, and safe to repeat.
 ///
 /// # Errors
 ///
-/// [`Error::OtherRecipe`], [`Error::Foreign`]; [`Reason::NoNode`]: the client's chroot does not exist;
-/// those of any request.
+/// [`Error::OtherRecipe`], [`Error::Foreign`]; [`Reason::NoNode`] if the client's chroot does not
+/// exist; client errors.
 pub(crate) async fn claim(client: &Client, path: &str, kind: Kind) -> Result<(), Error> {
     claim_with_acl(client, path, kind, &[AclEntry::open()]).await
 }
 
-/// As [`claim`]; a directory that is created gets this ACL. The permission to delete a child is
-/// that of the directory, not of the child.
+/// Like [`claim`], but a newly created directory gets `acl`. The directory's ACL, not the child's,
+/// controls who may delete a child.
 pub(crate) async fn claim_with_acl(
     client: &Client,
     path: &str,
@@ -150,7 +151,8 @@ pub(crate) enum Lifetime {
     Container,
 }
 
-/// As [`claim_with_acl`]. Missing parents are always persistent, because the application may store data in them later.
+/// Like [`claim_with_acl`], with a lifetime. Missing parents are always persistent, because the
+/// application may store data in them later.
 pub(crate) async fn claim_as(
     client: &Client,
     path: &str,
@@ -168,7 +170,7 @@ pub(crate) async fn claim_as(
     }
 }
 
-/// As [`claim_with_acl`], across outages and sessions.
+/// Like [`claim_with_acl`], but retries across outages and session expiry.
 pub(crate) async fn claim_patiently(
     client: &Client,
     path: &str,
@@ -195,8 +197,8 @@ pub(crate) fn mark(kind: Kind) -> Vec<u8> {
         .into_bytes()
 }
 
-/// Creates a directory, and what is above it, if it is not there. Others may be faster, or delete
-/// the parent: the caller has to read it.
+/// Creates a directory and its ancestors if they are missing. Also succeeds if another client
+/// creates it first or deletes its parent, so the caller must read it afterwards.
 ///
 /// Cancel safe, and safe to repeat.
 pub(crate) async fn create(
@@ -236,7 +238,8 @@ async fn create_as(
     }
     match creation(client, path, data, acl, lifetime).await {
         Err(error) if error.is(Reason::NodeExists) => Ok(()),
-        // Its parent was deleted. Not so the root, which is missing only if it is that of a chroot.
+        // The parent was deleted concurrently. A missing root is an error instead: it means that
+        // the chroot does not exist.
         Err(error) if error.is(Reason::NoNode) && !parent.is_empty() => Ok(()),
         Err(error) => Err(error.into()),
         Ok(_) => Ok(()),
@@ -248,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_told_from_any_other_data() {
+    fn owner_recognizes_only_valid_marks() {
         assert_eq!(owner(br#"{"recipe":"lock","token":5}"#), Some(Kind::Lock));
         for other in [
             &b""[..],

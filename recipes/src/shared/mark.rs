@@ -1,7 +1,7 @@
-//! The mark by which a handle recognises its own transactions.
+//! The mark by which a handle determines whether its transaction was applied.
 //!
-//! An ephemeral child of the recipe's znode, whose data is the number of the last transaction of
-//! the handle that sets it. The rest of the transaction was applied exactly if the mark has its
+//! The mark is an ephemeral child of the recipe's znode. Each of the handle's transactions writes
+//! its number to the mark, so the last transaction was applied if and only if the mark holds that
 //! number.
 
 use quorate_client::operation::{Created, Sent};
@@ -10,10 +10,10 @@ use quorate_client::{
 };
 use tokio::runtime::Handle;
 
-/// The beginning of a mark's name, before 32 hexadecimal digits.
+/// The prefix of a mark's name, followed by 32 hexadecimal digits.
 const PREFIX: &str = "own-";
 
-/// Whether a child is somebody's mark.
+/// Returns true if `name` is the name of any handle's mark.
 pub(crate) fn is_mark(name: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(|digits| {
         digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
@@ -25,26 +25,27 @@ pub(crate) fn new_name(client: &Client) -> String {
     format!("{PREFIX}{:032x}", client.randomness().number())
 }
 
-/// The mark of a handle: deleted when this is dropped, so that handles that come and go in one session
-/// leave nothing.
+/// A handle's mark. Deleted on drop, so that short-lived handles do not accumulate znodes in a long
+/// session.
 #[derive(Debug)]
 pub(crate) struct Mark {
     client: Client,
-    /// Where the last transaction was sent from.
+    /// The runtime from which the last transaction was sent.
     runtime: Option<Handle>,
     pub(crate) path: String,
-    /// Whether it exists, as far as known. The server refuses the next transaction if not.
+    /// Whether the mark is believed to exist. If this is wrong, the server rejects the next
+    /// transaction.
     pub(crate) exists: bool,
-    /// The czxid of its parent, while it exists; [`Zxid::ZERO`]: not known.
+    /// The czxid of the mark's parent while the mark exists; [`Zxid::ZERO`] if unknown.
     pub(crate) parent: Zxid,
     /// The number of the last transaction.
     write: u64,
-    /// Of the last transaction: the mark goes with it.
+    /// The session of the last transaction. The mark is deleted when that session ends.
     session: Option<SessionId>,
 }
 
 impl Mark {
-    /// Below this znode. Nothing is created.
+    /// Chooses a mark name under `path`. No znode is created.
     pub(crate) fn new(client: &Client, path: &str) -> Self {
         Self {
             client: client.clone(),
@@ -65,7 +66,8 @@ impl Mark {
         self.session = session;
     }
 
-    /// Has the transaction set it to its number. `is_fresh`: the transaction creates the parent.
+    /// Adds the operation that writes the transaction's number to the mark. `is_fresh` means that
+    /// the transaction also creates the parent.
     pub(crate) fn add_to(
         &self,
         steps: Transaction,
@@ -79,24 +81,25 @@ impl Mark {
         steps.create(&self.path, write).ephemeral().acl(acl)
     }
 
-    /// Makes it by itself. Only if it is not there.
+    /// Creates the mark outside a transaction. Call this only if the mark does not exist.
     pub(crate) fn make(&self, acl: &[AclEntry]) -> Sent<Created> {
         let create = self.client.create(&self.path, self.write.to_string());
         create.ephemeral().acl(acl).send()
     }
 
-    /// It is there, in this znode.
+    /// Records that the mark exists under the znode whose czxid is `parent`.
     pub(crate) fn is_in(&mut self, parent: Zxid) {
         self.exists = true;
         self.parent = parent;
     }
 
-    /// Learns from a refusal of its own step; returns whether another attempt may pass.
+    /// Updates `exists` after the server rejected the mark's operation. Returns true if a retry may
+    /// succeed.
     pub(crate) fn learn(&mut self, error: &ClientError) -> bool {
         match error.reason() {
-            // Of a session that is over, or deleted with its parent.
+            // The mark was deleted with its session or its parent.
             Some(Reason::NoNode) if self.exists => self.exists = false,
-            // Made by a transaction whose answer was lost.
+            // A transaction whose response was lost created the mark.
             Some(Reason::NodeExists) if !self.exists => self.is_in(Zxid::ZERO),
             _ => return false,
         }
@@ -111,14 +114,15 @@ impl Mark {
 
 impl Drop for Mark {
     fn drop(&mut self) {
-        // Nothing was sent, or it went with its session.
+        // There is nothing to delete if nothing was sent or the mark's session has ended.
         let Some(runtime) = &self.runtime else {
             return;
         };
         if self.client.session() != self.session {
             return;
         }
-        // It may be dropped outside of the runtime. Sent behind all transactions that make it.
+        // The mark may be dropped outside the runtime. The delete is ordered after every
+        // transaction that could create it.
         let _runtime = runtime.enter();
         drop(self.client.delete(&self.path).guaranteed().send());
     }

@@ -1,19 +1,21 @@
-//! Retries of background tasks: waits until another attempt may succeed, or finds that none will.
+//! Retry logic for background tasks: waits until another attempt may succeed, or reports that none
+//! can.
 //!
-//! It waits for a change of the session's state. Only where a connected server refuses (busy, an
-//! ACL, a quota) is there a pause, doubled each time: nothing announces the end of that.
+//! A retry normally waits for the session state to change. Exponential backoff is used only when a
+//! connected server rejects a request (overload, an ACL, a quota), because no event signals the end
+//! of that condition.
 
 use std::time::Duration;
 
 use quorate_client::environment::Randomness;
 use quorate_client::{Client, Error, SessionId, SessionState};
 
-/// Before the second attempt.
+/// The initial backoff.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The longest pause: an operator who has repaired an ACL or a quota does not wait longer.
+/// The maximum backoff, which bounds the recovery time after an operator fixes an ACL or a quota.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Pauses between attempts.
+/// Exponential backoff between attempts.
 #[derive(Debug)]
 pub(crate) struct Retry {
     randomness: Randomness,
@@ -28,13 +30,13 @@ impl Retry {
         }
     }
 
-    /// An attempt has succeeded.
+    /// Resets the backoff after a successful attempt.
     pub(crate) fn reset(&mut self) {
         self.next = PAUSE;
     }
 
-    /// Waits until another attempt makes sense, after `error` from a request made with `session`.
-    /// `false` if the client has no session any more, and never will.
+    /// Waits until a retry may succeed, after `error` from a request made in `session`. Returns
+    /// `false` if the session has ended and no new one will follow.
     ///
     /// Cancel safe.
     pub(crate) async fn wait_after(
@@ -48,14 +50,14 @@ impl Retry {
         }
         let mut states = client.states();
         if !states.current().is_connected() {
-            // Any other state is worth an attempt, which then waits for the connection.
+            // Retry after any state change. The retried request itself waits for the connection.
             return states.next().await.is_some() || !client.state().is_over();
         }
         self.pause().await;
         true
     }
 
-    /// As [`Retry::wait_after`], after any error.
+    /// Like [`Retry::wait_after`], for any recipe error.
     pub(crate) async fn wait_after_any(
         &mut self,
         client: &Client,
@@ -71,15 +73,15 @@ impl Retry {
         }
     }
 
-    /// Waits if a connected server has refused, so as not to flood it. Where there is no
-    /// connection, the next request waits for one.
+    /// Backs off if a connected server rejected the request, to avoid flooding it. After a
+    /// connection loss no backoff is needed, because the next request waits for a connection.
     pub(crate) async fn pause_if_refused(&mut self, error: &Error) {
         if error.reason().is_some() {
             self.pause().await;
         }
     }
 
-    /// Waits, and longer the next time.
+    /// Sleeps for the current backoff and doubles it.
     pub(crate) async fn pause(&mut self) {
         // Clients that failed together should not retry together.
         let pause = self.randomness.shorten(self.next);
@@ -88,7 +90,7 @@ impl Retry {
     }
 }
 
-/// Waits for a session other than this one, which has ended. `false` if there will be none.
+/// Waits for a session other than `ended`. Returns `false` if there will be none.
 ///
 /// Cancel safe.
 pub(crate) async fn wait_for_new_session(client: &Client, ended: Option<SessionId>) -> bool {

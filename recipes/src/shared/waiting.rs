@@ -1,7 +1,7 @@
-//! Waiting for a znode to change, and for a connection to come back.
+//! Helpers that wait for a znode to change or for the client to reconnect.
 //!
-//! Everything is read again after each wake-up and each lost connection: an event is only a reason
-//! to look. Only reads are repeated here.
+//! Callers re-read all state after each wake-up and each connection loss; an event is only a hint
+//! to read again. Only reads are retried here.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -14,11 +14,10 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::shared::retry::Retry;
 
-/// As good as for ever: no clock has room for `Duration::MAX`.
+/// An effectively infinite duration. Adding `Duration::MAX` to an instant would overflow.
 pub(crate) const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
-/// Repeats a read until a server answers, for as long as the session lives, and in the next session
-/// if the client begins one.
+/// Retries a read until a server responds, continuing in a new session if the client starts one.
 ///
 /// Cancel safe.
 pub(crate) async fn read<T, F>(
@@ -42,7 +41,7 @@ where
     }
 }
 
-/// Does what is not to wait for a server: drops it, and fails, as soon as there is no connection.
+/// Runs `work`, but drops it and fails as soon as the client is disconnected.
 pub(crate) async fn while_connected<T>(
     client: &Client,
     path: &str,
@@ -51,7 +50,7 @@ pub(crate) async fn while_connected<T>(
     let lost = async {
         let mut states = client.states();
         loop {
-            // The error of a request says why.
+            // Send a fail-fast request to get an error that explains the disconnect.
             if !states.current().is_connected()
                 && let Err(error) = client.exists(path).fail_fast().await
             {
@@ -69,19 +68,20 @@ pub(crate) async fn while_connected<T>(
     }
 }
 
-/// Whether a znode is gone, after a delete without an answer. One that was created there since is another's.
+/// Returns true if the znode with czxid `created` is gone, after a delete whose response was lost.
+/// A znode recreated at the same path does not count.
 pub(crate) async fn is_gone(
     client: &Client,
     path: &str,
     created: Zxid,
 ) -> Result<bool, ClientError> {
-    // The server may be behind the one that was lost.
+    // This server may lag behind the one that received the delete.
     read(client, || client.sync(path)).await?;
     let left = read(client, || client.exists(path)).await?;
     Ok(left.is_none_or(|left| left.czxid != created))
 }
 
-/// Pauses between attempts that lost to other clients, so that they do not collide again.
+/// Jittered backoff after a conflict with other clients, so that the retries do not collide again.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     randomness: Randomness,
@@ -89,7 +89,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// The first pause, and the longest. Each is shortened by up to a half at random.
+    /// The initial and maximum pauses. Each pause is randomly shortened by up to half.
     const MIN: Duration = Duration::from_millis(1);
     const MAX: Duration = Duration::from_millis(100);
 
@@ -106,7 +106,7 @@ impl Backoff {
     }
 }
 
-/// A limit on the time of an operation.
+/// An optional time limit for an operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadline {
     began: Instant,
@@ -114,13 +114,13 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// From now on; `None` for ever.
+    /// Starts the limit now. `None` means no limit.
     pub(crate) fn new(limit: Option<Duration>) -> Self {
         let began = Instant::now();
         Self { began, limit }
     }
 
-    /// Drops what has not ended by then.
+    /// Runs `work`, dropping it with a timeout error at the deadline.
     pub(crate) async fn bound<T>(
         self,
         work: impl Future<Output = Result<T, Error>>,
@@ -128,7 +128,7 @@ impl Deadline {
         let Some(waited) = self.limit else {
             return work.await;
         };
-        // A limit that no clock can hold is none.
+        // A limit that overflows the clock is treated as no limit.
         let Some(end) = self.began.checked_add(waited) else {
             return work.await;
         };
@@ -139,7 +139,7 @@ impl Deadline {
     }
 }
 
-/// Waits for the first of several futures; for ever if there is none.
+/// Returns the index and output of the first future to complete. Never resolves if there are none.
 pub(crate) async fn first_of<F: Future>(
     futures: impl IntoIterator<Item = F>,
 ) -> (usize, F::Output) {

@@ -1,5 +1,5 @@
-//! Elections while connections break, sessions end and servers die: one leads at a time, each with a
-//! greater token, and nobody stays behind.
+//! Elections under connection loss, session expiry and server crashes. There is one leader at a
+//! time, each has a greater token, and no candidate znode is left behind.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use crate::every_request::{Playing, at_every_request, polled};
 use crate::setup::{SOON, connect, connect_for, soon, start, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_passes_from_one_to_the_next_wherever_a_connection_breaks() {
+async fn leadership_is_transferred_wherever_a_connection_breaks() {
     let requests = at_every_request(async |playing: &Playing<'_>| {
         let (a, b) = (playing.client().await, playing.client().await);
         let first = Election::new(&a, "/election").identity("a");
@@ -59,7 +59,7 @@ async fn a_campaign_that_is_dropped_at_any_step_leaves_no_candidate() {
         let led = polled(election.campaign("v"), polls).await;
         let is_over = led.is_some();
         drop(led);
-        // Whoever stands next is not held up by it.
+        // The dropped campaign must not block the next candidate.
         let again = election.clone().identity("b");
         let next = soon("the next", again.campaign("w")).await;
         assert!(next.is_ok(), "after {polls} polls: {next:?}");
@@ -74,11 +74,12 @@ async fn a_campaign_that_is_dropped_at_any_step_leaves_no_candidate() {
     }
 }
 
-/// Three candidates, each at a server of its own; whoever leads notes it, and that nobody else does at
-/// the same time. The leader's server falls silent: the leader is told, its work is dropped if it does
-/// not end, and only then may another lead. Or the server dies: then nothing may happen at all.
+/// Three candidates each use a different server, and each leader asserts that no other leads
+/// concurrently. When the leader's server hangs, the leader gets the stop signal and its work is
+/// dropped if it does not return; only then may another candidate lead. If the server crashes and
+/// restarts instead, leadership must not change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_leads_at_a_time_whichever_leader_is_cut_off() {
+async fn only_one_candidate_leads_when_the_leader_is_partitioned() {
     let builder = Ensemble::builder().servers(3);
     let builder = builder.tick(Duration::from_millis(500));
     let ensemble = builder.start().await.unwrap();
@@ -106,7 +107,7 @@ async fn one_leads_at_a_time_whichever_leader_is_cut_off() {
                     tell.send((term.token(), id)).unwrap();
                     let reason = term.stopping().await;
                     if reason != StopReason::ShutDown {
-                        // It does not end in order.
+                        // Ignore the stop signal, so that the work must be dropped.
                         std::future::pending::<()>().await;
                     }
                     Ok::<_, Error>(())
@@ -140,9 +141,9 @@ async fn one_leads_at_a_time_whichever_leader_is_cut_off() {
     assert_eq!(leading.load(Ordering::SeqCst), 0);
 }
 
-/// No server answers until the term is over; then the session goes on.
+/// The server is down until the term is lost, and then the same session resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_has_lost_a_term_leads_again_with_the_old_leadership_still_there() {
+async fn candidate_leads_again_while_its_lost_leadership_handle_exists() {
     let server = TestServer::start().await.unwrap();
     let client = connect_for(&server, Duration::from_secs(4)).await;
     let session = client.session();
@@ -167,7 +168,7 @@ impl Drop for Leaves {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_observer_says_when_it_does_not_know_and_what_is_so_afterwards() {
+async fn observer_reports_unknown_while_disconnected_and_then_recovers() {
     let (server, candidate) = start().await;
     let election = Election::new(&candidate, "/election").identity("a");
     let leadership = election.campaign("one").await.unwrap();
@@ -209,7 +210,7 @@ async fn work_that_is_overdue_is_not_hidden_by_the_next_term() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_work_panics_is_none_any_more() {
+async fn leadership_is_released_when_the_work_panics() {
     let (_server, client) = start().await;
     let election = Election::new(&client, "/election").identity("a");
     for is_spawned in [false, true] {
@@ -232,8 +233,8 @@ async fn a_leader_whose_work_panics_is_none_any_more() {
     }
 }
 
-/// The requests of a server from now on, by kind; without pings and the end of watches, for which
-/// nobody waits.
+/// Counts the requests that a server receives from now on, by kind. Excludes pings and watch
+/// removals, which no caller waits for.
 struct Asked(Vec<(OpCode, Vec<Fault>)>);
 
 impl Asked {
@@ -257,7 +258,7 @@ impl Asked {
         Self(all.collect())
     }
 
-    /// Waits until the data of so many znodes was read.
+    /// Waits until the server has received `count` `getData` requests.
     async fn reads(&self, count: usize) {
         let (_, reads) = &self.0[0];
         soon("a read", reads[count - 1].happened()).await.unwrap();
@@ -275,15 +276,16 @@ impl Asked {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_term_costs_seven_requests_and_nine_where_it_was_waited_for() {
+async fn term_costs_seven_requests_or_nine_when_contended() {
     const TERMS: usize = 10;
-    // In each: the record before the grant, the record for who is preferred, and the leader's own znode.
+    // Each term reads the record before the grant, the record again for the preferred candidate,
+    // and the leader's own znode.
     const READS: usize = 3;
     let (server, a) = start().await;
     let b = connect(&server).await;
     let alone = Election::new(&a, "/alone");
     let both = [a, b].map(|client| Election::new(&client, "/both"));
-    // What is asked once.
+    // Warm up, to exclude one-time requests from the count.
     for election in [&alone, &both[0], &both[1]] {
         let term = election.campaign("").await.unwrap();
         term.resign().await.unwrap();
@@ -298,13 +300,13 @@ async fn a_term_costs_seven_requests_and_nine_where_it_was_waited_for() {
     let (total, each) = asked.total();
     assert!(total <= 7 * TERMS, "{total}: {each}");
 
-    // Each stands while the other leads.
+    // Each candidate campaigns while the other leads.
     let asked = Asked::of(&server);
     let mut leads = both[0].campaign("").await.unwrap();
     for term in 1..TERMS {
         let next = both[term % 2].clone();
         let next = tokio::spawn(async move { next.campaign("").await });
-        // The next one has read its own znode, and so waits.
+        // The next candidate has read its own znode, so it is now waiting.
         asked.reads(READS * term + 1).await;
         leads.resign().await.unwrap();
         leads = soon("the next", next).await.unwrap().unwrap();

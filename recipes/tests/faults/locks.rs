@@ -1,5 +1,6 @@
-//! Locks of all kinds while connections break, callers go and sessions end, at each step: one at a time,
-//! nobody stays behind, and whoever is next gets in.
+//! All kinds of locks under connection loss, cancellation and session expiry at every step. There
+//! is one holder at a time, no contender znode is left behind, and the next waiter acquires the
+//! lock.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -15,17 +16,17 @@ use tokio::net::TcpStream;
 use crate::every_request::{Playing, at_every_request, polled};
 use crate::setup::{SOON, connect, connect_for, soon, start, until};
 
-/// More steps than any way in has.
+/// An upper bound on the number of steps in any acquisition.
 const STEPS_MAX: usize = 200;
 
-/// Waits until a directory has so many children.
+/// Waits until `path` has `count` children, not counting companion znodes.
 async fn children(client: &Client, path: &str, count: usize) {
     let have = async || match client.children(path).await {
         Ok((names, _)) => crate::setup::without_companions(&names).len(),
         Err(error) if error.is(Reason::NoNode) => 0,
         Err(error) => panic!("{error}"),
     };
-    // Not `until`: some do this in tasks of their own.
+    // This avoids `until` because some callers run in spawned tasks.
     let wait = async {
         while have().await != count {
             tokio::task::yield_now().await;
@@ -36,7 +37,7 @@ async fn children(client: &Client, path: &str, count: usize) {
 
 type Asked = Pin<Box<dyn Future<Output = Result<Held, Error>> + Send>>;
 
-/// Whatever it takes to hold it.
+/// The guard of any kind of lock.
 #[derive(Debug)]
 enum Held {
     One(Guard),
@@ -59,7 +60,7 @@ impl Held {
     }
 }
 
-/// The recipes that let in one at a time.
+/// The kinds of lock request under test.
 #[derive(Clone, Copy, Debug)]
 enum Ask {
     Mutex,
@@ -72,7 +73,7 @@ enum Ask {
 const ASKS: [Ask; 5] = [Ask::Mutex, Ask::Write, Ask::Read, Ask::Permit, Ask::All];
 
 impl Ask {
-    /// Of this client, below this path.
+    /// Requests the lock at `path` through `client`.
     fn of(self, client: &Client, path: &str, policy: OnSessionLoss) -> Asked {
         let one = |acquire: quorate_recipes::Acquire| -> Asked {
             Box::pin(async { acquire.await.map(Held::One) })
@@ -96,7 +97,7 @@ impl Ask {
         }
     }
 
-    /// Whoever excludes it.
+    /// Returns a kind of request that conflicts with this one.
     fn rival(self) -> Self {
         match self {
             Self::Read => Self::Write,
@@ -104,7 +105,7 @@ impl Ask {
         }
     }
 
-    /// Where the contenders are.
+    /// Returns the directories that contain the contenders' znodes.
     fn lines(self, path: &str) -> Vec<String> {
         let below = |names: [&str; 2]| names.map(|name| format!("{path}/{name}")).to_vec();
         match self {
@@ -122,8 +123,8 @@ impl Ask {
 }
 
 #[test]
-fn a_lock_passes_from_one_to_the_next_wherever_a_connection_breaks() {
-    // Each on a server of its own.
+fn lock_is_handed_over_wherever_a_connection_breaks() {
+    // Each kind runs on its own thread, against its own server.
     let kinds = ASKS.map(|ask| {
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread();
@@ -166,12 +167,12 @@ fn token(held: &Held) -> u64 {
     }
 }
 
-/// An answer that never comes: the client gives the connection up, and finds out.
+/// When a response never arrives, the client abandons the connection and determines the outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_passes_from_one_to_the_next_whichever_answer_never_comes() {
+async fn lock_is_handed_over_whichever_response_is_withheld() {
     let mut request = 0;
     loop {
-        // Silence takes its time: several at once.
+        // Each case waits for a timeout, so run several concurrently.
         let batch = (request..request + 4).map(|request| tokio::spawn(withheld_at(request)));
         let batch: Vec<_> = batch.collect();
         let mut has_happened = true;
@@ -189,14 +190,15 @@ async fn a_lock_passes_from_one_to_the_next_whichever_answer_never_comes() {
 
 async fn withheld_at(request: usize) -> bool {
     let server = TestServer::start().await.unwrap();
-    // Long enough for a busy machine to answer within two thirds of it.
+    // Long enough for a busy machine to respond within two thirds of the timeout.
     let client = connect_for(&server, Duration::from_millis(1500)).await;
     let other = connect(&server).await;
     let lock = Mutex::new(&client, "/lock");
     let passed: Vec<_> = (0..request).map(|_| server.pass_next(Which::Any)).collect();
     let fault = server.withhold_reply(Which::Any);
     let guard = soon("the lock", lock.acquire()).await.unwrap();
-    // It may have been told to stop, or even lost it, while nobody answered.
+    // The holder may have been signalled to stop, or lost the lock, while the response was
+    // withheld.
     match soon("the release", guard.release()).await {
         Ok(()) | Err(Error::Lost { .. }) => {}
         Err(error) => panic!("request {request}: {error}"),
@@ -211,7 +213,7 @@ async fn withheld_at(request: usize) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_goes_at_any_step_leaves_no_place_in_the_line() {
+async fn acquisition_cancelled_at_any_step_leaves_no_contender() {
     let (server, client) = start().await;
     let other = connect(&server).await;
     let policy = OnSessionLoss::Requeue;
@@ -219,7 +221,7 @@ async fn a_caller_that_goes_at_any_step_leaves_no_place_in_the_line() {
         let path = format!("/{ask:?}");
         for polls in 1.. {
             assert!(polls < STEPS_MAX, "{ask:?} asks for ever");
-            // It is held, and given back as soon as the other waits.
+            // The rival holds the lock and releases it as soon as the request under test is queued.
             let held = ask.rival().of(&other, &path, policy).await.unwrap();
             let mut asked = ask.of(&client, &path, policy);
             let mut give_back = Box::pin(async {
@@ -248,10 +250,10 @@ async fn a_caller_that_goes_at_any_step_leaves_no_place_in_the_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn patience_that_ends_at_any_step_leaves_no_place_in_the_line() {
+async fn acquisition_timed_out_at_any_step_leaves_no_contender() {
     let (server, client) = start().await;
     let other = connect(&server).await;
-    // So that there is a moment between any two steps.
+    // Add latency so that a timeout can fall between any two steps.
     server.delay(Duration::from_millis(2));
     let lock = Mutex::new(&client, "/mutex");
     let semaphore = Semaphore::new(&client, "/semaphore", 1);
@@ -283,7 +285,7 @@ async fn patience_that_ends_at_any_step_leaves_no_place_in_the_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_that_ends_at_any_step_leaves_nobody_and_what_waits_does_as_it_was_told() {
+async fn session_expiry_at_any_step_follows_the_policy_and_leaves_no_contender() {
     let (server, observer) = start().await;
     for (number, (on_expiry, policy, goes_on)) in [
         (OnExpiry::NewSession, OnSessionLoss::Requeue, true),
@@ -310,7 +312,8 @@ async fn a_session_that_ends_at_any_step_leaves_nobody_and_what_waits_does_as_it
                     break;
                 }
                 match (goes_on, soon(&context, asked).await) {
-                    // It may have been obtained before the client heard of the end, or begin after it.
+                    // The lock may have been granted before the client learned of the expiry, or
+                    // requested only afterwards.
                     (_, Ok(held)) => match held.release().await {
                         Ok(()) | Err(Error::Lost { .. }) => {}
                         Err(error) => panic!("{context}: {error}"),
@@ -331,9 +334,10 @@ async fn a_session_that_ends_at_any_step_leaves_nobody_and_what_waits_does_as_it
     }
 }
 
-/// The release is written and never read; the client comes back with another session, and finds no znode.
+/// The release is sent but never delivered. The client reconnects with a new session and finds its
+/// znode gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_release_that_the_end_of_the_session_overtakes_is_called_a_loss() {
+async fn release_overtaken_by_session_expiry_reports_a_loss() {
     let (server, _observer) = start().await;
     for ask in ASKS {
         let builder = Client::builder(&server.connect_string());
@@ -354,7 +358,7 @@ async fn a_release_that_the_end_of_the_session_overtakes_is_called_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_loss_delays_the_next_where_that_was_asked_for_and_a_release_does_not() {
+async fn lock_delay_applies_after_a_loss_but_not_after_a_release() {
     const DELAY: Duration = Duration::from_secs(2);
     let (server, next) = start().await;
     for is_shared in [false, true] {
@@ -384,9 +388,9 @@ async fn a_loss_delays_the_next_where_that_was_asked_for_and_a_release_does_not(
     }
 }
 
-/// As a job does that cron starts.
+/// Models a cron job, which retries with short waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_delay_ends_for_those_who_never_wait_as_long() {
+async fn lock_delay_ends_for_callers_with_shorter_wait_limits() {
     const DELAY: Duration = Duration::from_millis(600);
     let (server, next) = start().await;
     for limit in [Duration::ZERO, DELAY / 2] {
@@ -417,10 +421,10 @@ async fn a_lock_delay_ends_for_those_who_never_wait_as_long() {
     }
 }
 
-/// As a program does that is asked to end: it drops the work, and closes the client.
+/// Models a graceful shutdown: the program drops the work and closes the client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn closing_the_client_waits_until_what_was_dropped_is_given_back_in_order() {
-    // Nobody would wait for that long, were it taken for lost.
+async fn closing_the_client_waits_for_dropped_locks_to_be_released() {
+    // So long that the test times out if the lock is treated as lost.
     const DELAY: Duration = Duration::from_secs(600);
     let (server, next) = start().await;
     for _ in 0..5 {
@@ -452,11 +456,11 @@ async fn statistic(server: &TestServer, word: &str, label: &str) -> usize {
     rest.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// Requests that a hand-over takes, on average over some, with so many in the line.
+/// Returns the average number of requests per handover with `contenders` waiters queued.
 async fn requests_per_hand_over(contenders: usize) -> f64 {
     const HAND_OVERS: u32 = 20;
     let server = TestServer::start().await.unwrap();
-    // Heartbeats are requests, too: there is to be none of them meanwhile.
+    // Pings count as requests too, so use a session timeout long enough that none is sent.
     let connect = || connect_for(&server, Duration::from_secs(300));
     let admin = connect().await;
     // A long hold would add a watch on its companion.
@@ -489,7 +493,7 @@ async fn requests_per_hand_over(contenders: usize) -> f64 {
         holder.release().await.unwrap();
         holder = soon("the next", order.recv()).await.unwrap();
     }
-    // Read before the word itself is counted.
+    // The count does not yet include this four-letter word.
     let count = received().await - before;
     waiting.abort_all();
     #[expect(clippy::cast_precision_loss, reason = "a few hundred")]
@@ -500,7 +504,7 @@ async fn requests_per_hand_over(contenders: usize) -> f64 {
 /// This test runs on one thread, because otherwise a release can overtake the request with which a holder watches its
 /// own znode, and the count varies.
 #[tokio::test]
-async fn a_hand_over_takes_as_many_requests_among_a_thousand_as_among_a_few() {
+async fn requests_per_handover_do_not_grow_with_the_queue() {
     let few = requests_per_hand_over(40).await;
     let many = requests_per_hand_over(1000).await;
     assert!(few > 2.0 && few < 12.0, "{few}");
@@ -508,7 +512,7 @@ async fn a_hand_over_takes_as_many_requests_among_a_thousand_as_among_a_few() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_server_refuses_is_told_and_leaves_nothing() {
+async fn quota_and_acl_rejections_are_reported_and_leave_no_contender() {
     let builder = Ensemble::builder().config("enforceQuota", "true");
     let server = builder.start().await.unwrap();
     let client = connect(server.server(1)).await;
@@ -527,7 +531,7 @@ async fn what_a_server_refuses_is_told_and_leaves_nothing() {
     let lock = Mutex::new(&client, "/q/lock")
         .identity("a")
         .lock_delay(Duration::from_millis(1));
-    // No room for the directory, for a place in the line, for the record.
+    // The quota rejects, in turn, the directory, the contender's znode and the record.
     for (step, limit) in [quota(1, -1), quota(2, -1), quota(-1, 60)]
         .iter()
         .enumerate()
@@ -539,7 +543,7 @@ async fn what_a_server_refuses_is_told_and_leaves_nothing() {
     }
     client.set(limits, quota(-1, -1)).await.unwrap();
     let guard = soon("the lock", lock.acquire()).await.unwrap();
-    // No room for what the record says of the release: the lock is given back all the same.
+    // The quota rejects recording the release, but the lock is still released.
     client.set(limits, quota(-1, 60)).await.unwrap();
     guard.release().await.unwrap();
     children(&client, "/q/lock", 0).await;
@@ -547,7 +551,7 @@ async fn what_a_server_refuses_is_told_and_leaves_nothing() {
     let guard = soon("the lock", lock.acquire()).await.unwrap();
     guard.release().await.unwrap();
 
-    // An ACL that lets nobody join, or nobody write the record.
+    // ACLs that forbid joining the queue or writing the record.
     let only = |perms| {
         let open = AclEntry::open();
         [AclEntry { perms, ..open }]
@@ -564,7 +568,7 @@ async fn what_a_server_refuses_is_told_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_waits_and_loses_its_session_stands_last_or_fails_as_it_was_told() {
+async fn waiter_requeues_or_fails_by_policy_when_its_session_expires() {
     let server = TestServer::start().await.unwrap();
     let path = "/lock";
     let observer = connect(&server).await;
@@ -588,7 +592,7 @@ async fn whoever_waits_and_loses_its_session_stands_last_or_fails_as_it_was_told
         children(&observer, path, 3).await;
         server.expire(session.get()).await.unwrap();
         if goes_on {
-            // Again, under its new session, and behind all who were there.
+            // The waiter requeues in its new session, behind all existing contenders.
             until(&context, async || {
                 let line = lock.contenders().await.unwrap();
                 let last = line.last().unwrap();
@@ -596,7 +600,7 @@ async fn whoever_waits_and_loses_its_session_stands_last_or_fails_as_it_was_told
             })
             .await;
         } else {
-            // Without having to wait for the holder.
+            // The waiter fails without waiting for the holder to release.
             let refused = soon(&context, &mut waiting).await.unwrap().unwrap_err();
             let is_typed = match &refused {
                 Error::Client(error) => error.needs_new_session(),
@@ -617,10 +621,10 @@ async fn whoever_waits_and_loses_its_session_stands_last_or_fails_as_it_was_told
     }
 }
 
-/// No server answers until the lease is over; then the session goes on. `guard = lock.acquire().await?`, with the
-/// old guard still there, must not wait for that one.
+/// The server is down until the lease ends, and then the same session resumes.
+/// `guard = lock.acquire().await?` must not wait for the old guard, which still exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_has_lost_a_lock_gets_it_again_with_the_old_guard_still_there() {
+async fn lost_lock_is_reacquired_while_the_old_guard_exists() {
     let server = TestServer::start().await.unwrap();
     let client = connect_for(&server, Duration::from_secs(4)).await;
     let session = client.session();
@@ -648,7 +652,7 @@ async fn whoever_has_lost_a_lock_gets_it_again_with_the_old_guard_still_there() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_several_locks_of_which_one_is_lost_the_others_are_given_back() {
+async fn multi_lock_releases_its_other_locks_when_one_is_lost() {
     let (server, other) = start().await;
     let client = connect_for(&server, Duration::from_secs(2)).await;
     let both = ["/a", "/b"].map(|path| Mutex::new(&client, path));
@@ -668,7 +672,7 @@ async fn of_several_locks_of_which_one_is_lost_the_others_are_given_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_stands_in_its_own_way_is_told() {
+async fn error_says_when_this_process_is_the_holder() {
     let (_server, client) = start().await;
     for ask in ASKS {
         let path = format!("/own/{ask:?}");
@@ -687,18 +691,18 @@ async fn whoever_stands_in_its_own_way_is_told() {
             assert!(text.contains("this process"), "{text}");
         }
         held.release().await.unwrap();
-        // It is not in the way any more.
+        // After the release, the error no longer names this process as the holder.
         let text = refused[0].to_string();
         assert!(!text.contains("this process"), "{text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_wait_does_not_wait_for_a_server_either() {
+async fn try_now_fails_immediately_without_a_connection() {
     let (server, client) = start().await;
     server.refuse_connections(true).await;
     let cut = server.cut_before_next(Which::Any);
-    // While it is asked for, and before.
+    // The connection is lost during the first attempt, and is already down for the second.
     for _ in 0..2 {
         let lock = Mutex::new(&client, "/lock");
         let tried = tokio::spawn(lock.acquire().try_now().into_future());
@@ -714,7 +718,7 @@ async fn who_does_not_wait_does_not_wait_for_a_server_either() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn patience_that_ends_without_a_server_blames_no_holder() {
+async fn timeout_without_a_connection_reports_the_disconnect() {
     let (server, client) = start().await;
     server.refuse_connections(true).await;
     server.cut_connections();
@@ -738,9 +742,10 @@ async fn patience_that_ends_without_a_server_blames_no_holder() {
     }
 }
 
-/// Two permits come free while the first in line cannot be reached: one is its own, and the next in line has the other.
+/// Two permits are released while the first waiter is partitioned. One is reserved for that waiter,
+/// and the second waiter gets the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_permit_that_comes_free_is_taken_though_one_before_in_the_line_is_cut_off() {
+async fn free_permit_is_granted_while_an_earlier_waiter_is_partitioned() {
     let ensemble = Ensemble::start(3).await.unwrap();
     ensemble.wait_for_leader().await.unwrap();
     let cut_off = connect_for(ensemble.server(1), SOON).await;
@@ -755,7 +760,7 @@ async fn a_permit_that_comes_free_is_taken_though_one_before_in_the_line_is_cut_
         held.release().await.unwrap();
     }
     let next = soon("the next", next).await.unwrap().unwrap();
-    // The one before stands there all the same, and has its permit.
+    // The partitioned waiter is still queued and keeps its permit.
     children(&other, "/permits/locks", 1).await;
     children(&other, "/permits/leases", 2).await;
     next.release().await.unwrap();

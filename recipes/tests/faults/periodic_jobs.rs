@@ -1,4 +1,5 @@
-//! Periodic jobs: each period is done once, though runners are cut off, killed, late, or wrong about the time.
+//! Periodic jobs complete each period once, even if runners are partitioned, killed or late, or
+//! have skewed clocks.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -19,14 +20,14 @@ const PATH: &str = "/jobs/report";
 const HOUR: Duration = Duration::from_secs(3600);
 const PARTS: u32 = 40;
 
-/// A client whose calendar shows this time now.
+/// Connects a client whose wall clock starts at `time`.
 async fn connect_at(address: &str, time: &str) -> Client {
     let clock = Clock::tokio(humantime::parse_rfc3339(time).unwrap());
     let builder = Client::builder(address).on_expiry(OnExpiry::NewSession);
     builder.clock(clock).connect().await.unwrap()
 }
 
-/// The periods that were done, in their order.
+/// The completed periods, in completion order.
 #[derive(Clone, Default)]
 struct Done(Arc<watch::Sender<Vec<String>>>);
 
@@ -65,7 +66,7 @@ async fn a_period_is_done_once_wherever_the_connection_breaks() {
     .await;
 }
 
-/// The last period that was done, and when, as metrics are told.
+/// The last completed period and its completion time, as reported to `Metrics`.
 #[derive(Default)]
 struct LastDone(Mutex<Option<(String, SystemTime)>>);
 
@@ -77,7 +78,7 @@ impl Metrics for LastDone {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everybody_sees_the_last_period_that_is_done_also_while_the_next_is_run() {
+async fn last_completed_period_stays_visible_while_the_next_runs() {
     within(async {
         let (_server, client) = start().await;
         let metrics = Arc::new(LastDone::default());
@@ -105,7 +106,7 @@ async fn everybody_sees_the_last_period_that_is_done_also_while_the_next_is_run(
     .await;
 }
 
-/// Does the parts that are left, and notes each; `stuck` is never finished.
+/// Runs and records the remaining parts. The part `stuck` blocks until the stop signal.
 async fn report(run: JobRun, parts: Arc<Mutex<Vec<u32>>>, stuck: Option<u32>) -> Result<(), Error> {
     for part in run.progress()?.unwrap_or(0)..PARTS {
         if Some(part) == stuck {
@@ -133,7 +134,7 @@ async fn saved(client: &Client, part: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_runner_goes_on_where_one_was_cut_off_and_a_late_one_does_nothing() {
+async fn next_runner_resumes_after_a_partition_and_late_runners_do_nothing() {
     within(async {
         let builder = Ensemble::builder().servers(3);
         let builder = builder.tick(Duration::from_millis(500));
@@ -168,12 +169,12 @@ async fn the_next_runner_goes_on_where_one_was_cut_off_and_a_late_one_does_nothi
         assert!(done.await.unwrap());
         assert_eq!(*parts.lock(), (0..PARTS).collect::<Vec<_>>());
 
-        // What the first sends late changes nothing.
+        // A late write by the first runner is rejected.
         ensemble.server(1).hang(false);
         let late = held.lock().take().unwrap();
         assert!(soon("a refusal", late.save(&19)).await.is_err());
         drop(running);
-        // Nobody does it again: not for the same period, nor with a clock that is a day behind.
+        // No runner repeats the job, for the same period or with a clock that is a day behind.
         let address = ensemble.connect_string();
         for time in ["2026-12-22T02:00:00Z", "2026-12-21T02:00:00Z"] {
             let client = connect_at(&address, time).await;
@@ -192,13 +193,13 @@ async fn the_next_runner_goes_on_where_one_was_cut_off_and_a_late_one_does_nothi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_that_stood_still_changes_nothing_of_what_another_has_done() {
+async fn paused_runner_cannot_overwrite_the_result_of_its_successor() {
     within(async {
         let server = TestServer::start().await.unwrap();
         let other = connect_for_good(&server).await;
         let address = server.connect_string();
         let (go_on, still) = std::sync::mpsc::channel::<()>();
-        // A thread that does all for its client, heartbeats as well.
+        // One thread runs all of this client's tasks, so blocking it also stops the heartbeats.
         let process = tokio::task::spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread();
             let runtime = { runtime }.enable_all().build().unwrap();
@@ -238,7 +239,7 @@ async fn a_process_that_stood_still_changes_nothing_of_what_another_has_done() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_runner_whose_session_ends_goes_on_in_the_next_one() {
+async fn runner_resumes_in_a_new_session_after_expiry() {
     within(async {
         let server = TestServer::start().await.unwrap();
         let client = connect_for_good(&server).await;
@@ -286,7 +287,7 @@ async fn several_runners_do_each_period_once_while_clocks_differ_and_leaders_are
             ensemble.server(leader).start().await.unwrap();
         }
         let periods = done.wait_for(7).await;
-        // RFC 3339: later periods are later text.
+        // RFC 3339 timestamps sort chronologically as text.
         assert!(periods.is_sorted_by(|one, next| one < next), "{periods:?}");
         shutdown.cancel();
         for runner in runners {
@@ -297,7 +298,7 @@ async fn several_runners_do_each_period_once_while_clocks_differ_and_leaders_are
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_period_that_nobody_has_begun_is_run_late_or_left_out() {
+async fn missed_period_is_run_late_or_skipped_according_to_start_within() {
     within(async {
         let server = TestServer::start().await.unwrap();
         let nightly = Every::new(24 * HOUR).offset(2 * HOUR);
@@ -319,7 +320,7 @@ async fn a_period_that_nobody_has_begun_is_run_late_or_left_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_that_has_failed_is_tried_again_by_another_and_all_can_read_why() {
+async fn failed_job_is_retried_by_another_runner_and_its_error_is_recorded() {
     within(async {
         let (server, client) = start().await;
         let pause = Duration::from_millis(300);
@@ -338,7 +339,7 @@ async fn a_job_that_has_failed_is_tried_again_by_another_and_all_can_read_why() 
                 async move {
                     run.save("half").await.unwrap();
                     assert!(is_first, "the other was next in line");
-                    // Time for the other to stand in line.
+                    // Wait until the other runner is queued.
                     let line = format!("{PATH}/lock");
                     while crate::setup::names(run.lease().client(), &line).await.len() < 2 {
                         tokio::task::yield_now().await;
@@ -368,7 +369,7 @@ async fn a_job_that_has_failed_is_tried_again_by_another_and_all_can_read_why() 
         let done = works.status().await.unwrap().unwrap();
         assert_eq!((done.state, done.error), (JobState::Done, None));
         assert!(done.seconds.is_some());
-        // By hand: it begins anew.
+        // Clearing the record manually makes the period run again.
         client.set(PATH, b"").await.unwrap();
         let again = works.run_period("2026-W9", async |_| Ok::<_, Error>(()));
         assert!(again.await.unwrap());
@@ -377,12 +378,12 @@ async fn a_job_that_has_failed_is_tried_again_by_another_and_all_can_read_why() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_runner_that_shuts_down_stops_in_order_and_another_goes_on_at_once() {
+async fn shutdown_stops_the_run_cleanly_and_another_runner_resumes_immediately() {
     within(async {
         let (server, client) = start().await;
         let shutdown = CancellationToken::new();
         let parts = Arc::new(Mutex::new(Vec::new()));
-        // Nobody waits for an hour.
+        // The test would time out if the retry delay applied after a shutdown.
         let job = PeriodicJob::new(&client, PATH).retry_after(HOUR);
         let stopped = job.clone().shutdown(shutdown.clone());
         let running = tokio::spawn({
@@ -409,7 +410,7 @@ async fn a_runner_that_shuts_down_stops_in_order_and_another_goes_on_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_that_cannot_be_read_is_no_reason_to_do_it_again() {
+async fn unreadable_record_is_an_error_and_does_not_rerun_the_job() {
     within(async {
         let (_server, client) = start().await;
         client.ensure_path("/jobs").await.unwrap();

@@ -1,4 +1,4 @@
-//! Refusals and missing znodes: they are reported, cost no endless attempts, and lose nothing.
+//! Server rejections and missing znodes are reported, are not retried endlessly, and lose no data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ fn anyone(perms: Perms) -> Vec<AclEntry> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_chroot_that_does_not_exist_is_an_error_of_every_recipe() {
+async fn missing_chroot_is_an_error_in_every_recipe() {
     within(async {
         let (_server, client) = start().await;
         let client = client.with_chroot("/missing").unwrap();
@@ -45,7 +45,7 @@ async fn a_chroot_that_does_not_exist_is_an_error_of_every_recipe() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_may_not_be_read_is_told_and_not_taken_for_absent() {
+async fn unreadable_znode_is_reported_and_not_treated_as_absent() {
     within(async {
         let (_server, client) = start().await;
         client.create("/barrier", b"").await.unwrap();
@@ -72,11 +72,12 @@ async fn what_may_not_be_read_is_told_and_not_taken_for_absent() {
     .await;
 }
 
-/// It was off the queue, and nobody has it: it may not be given up because of a refusal.
+/// The item was removed from the queue but never delivered. It must not be lost because the server
+/// rejects putting it back.
 ///
 /// This test runs on one thread, so that the delete cannot complete between the two polls of the `select!`.
 #[tokio::test]
-async fn an_item_that_may_not_be_put_back_now_is_put_back_later() {
+async fn rejected_put_back_is_retried_until_it_succeeds() {
     within(async {
         let (server, client) = start().await;
         let queue = Queue::new(&client, "/queue");
@@ -84,7 +85,7 @@ async fn an_item_that_may_not_be_put_back_now_is_put_back_later() {
         let closed = anyone(ALL_BUT_CREATE);
         client.set_acl("/queue", closed).await.unwrap();
         let mut deleted = client.watch("/queue").recursive().await.unwrap();
-        // The answer to its last step finds nobody.
+        // Drop the take before it receives the response to its last request.
         let mut taking = Box::pin(queue.take().into_future());
         loop {
             tokio::select! {
@@ -109,14 +110,14 @@ async fn an_item_that_may_not_be_put_back_now_is_put_back_later() {
     .await;
 }
 
-/// It refuses for as long as its disk is full, say.
+/// A server may reject writes temporarily, for example while its disk is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_refuses_writes_for_a_while_is_asked_again_with_pauses() {
+async fn temporarily_rejected_writes_are_retried_with_backoff() {
     within(async {
         let (server, client) = start().await;
         let queue = Queue::new(&client, "/queue");
         let commits = TwoPhaseCommit::new(&client, "/commits");
-        // The directories are made.
+        // Create the directories first.
         queue.put("a").await.unwrap();
         let proposal = commits.begin("1", ["a"], "").await.unwrap();
         let mut participant = commits.participant("a");
@@ -137,7 +138,8 @@ async fn a_server_that_refuses_writes_for_a_while_is_asked_again_with_pauses() {
     .await;
 }
 
-/// Succeeds though the server refuses the first few requests of a kind, after a pause for each.
+/// Asserts that `ask` succeeds although the server rejects the first three `op` requests, and that
+/// it backs off after each.
 async fn refused_for_a_while<T>(
     server: &TestServer,
     op: OpCode,
@@ -147,15 +149,15 @@ async fn refused_for_a_while<T>(
     let began = Instant::now();
     let done = ask.await.unwrap();
     assert!(refusals.iter().all(Fault::has_happened));
-    // Pauses of 50 ms, 100 ms and 200 ms, of which chance may leave half.
+    // The pauses are 50 ms, 100 ms and 200 ms, and jitter may halve each.
     let took = began.elapsed();
     assert!(took >= Duration::from_millis(25 + 50 + 100), "{took:?}");
     done
 }
 
-/// Who may create or delete in a directory decides as much as who may change what is in it.
+/// A directory's ACL controls who may create and delete children, so it matters as much as theirs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_acl_is_that_of_the_directory_as_well() {
+async fn recipe_acl_also_applies_to_its_directories() {
     within(async {
         let server = TestServer::start().await.unwrap();
         let builder = Client::builder(&server.connect_string());
@@ -193,9 +195,9 @@ async fn an_acl_is_that_of_the_directory_as_well() {
     .await;
 }
 
-/// Each handle has a mark; a session that goes on for years is to have those of handles in use.
+/// Each handle has a mark znode. A long-lived session must keep only the marks of live handles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn handles_that_are_gone_leave_nothing_in_the_session() {
+async fn dropped_handles_leave_no_marks() {
     within(async {
         let (_server, client) = start().await;
         let kept = Number::new(&client, "/number");
@@ -207,7 +209,7 @@ async fn handles_that_are_gone_leave_nothing_in_the_session() {
             let queue = Queue::new(&client, "/queue");
             assert_eq!(queue.take().await.unwrap(), "a");
         }
-        // Sent when the last was dropped, before this is.
+        // The deletes were sent when the handles were dropped, so they precede these reads.
         for (path, expected) in [("/number", 1), ("/ids", 0), ("/queue", 0)] {
             let left = client.children(path).await.unwrap().0;
             assert_eq!(left.len(), expected, "{left:?}");
@@ -218,14 +220,14 @@ async fn handles_that_are_gone_leave_nothing_in_the_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_who_put_into_a_queue_with_a_bound_at_once_all_do() {
-    // An attempt is lost to another's success only, and each has more attempts than there are others.
+async fn concurrent_puts_within_the_bound_all_succeed() {
+    // An attempt fails only when another put succeeds, and each put has more attempts than rivals.
     const MANY: usize = 12;
     within(async {
         let (_server, client) = start().await;
         let puts: Vec<_> = (0..MANY)
             .map(|number| {
-                // Each a handle of its own.
+                // Each task uses its own handle.
                 let queue = Queue::new(&client, "/queue").bound(MANY);
                 tokio::spawn(async move { queue.put(number.to_string()).await })
             })
@@ -253,7 +255,7 @@ impl Metrics for Listed {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_taker_that_waits_looks_once_at_what_comes_together() {
+async fn waiting_taker_coalesces_a_burst_of_events() {
     within(async {
         let server = TestServer::start().await.unwrap();
         let listed = Listed::default();
@@ -272,7 +274,8 @@ async fn a_taker_that_waits_looks_once_at_what_comes_together() {
             many = many.create("/queue/at-00ffffffffffffff-", b"").sequential();
         }
         many.await.unwrap();
-        // Time enough for one look after another.
+        // Long enough for the taker to list the children once per event, if it did not coalesce
+        // them.
         let soon = Duration::from_millis(500);
         queue.put_in(soon, "due").await.unwrap();
         assert_eq!(taking.await.unwrap().unwrap(), "due");
@@ -283,7 +286,7 @@ async fn a_taker_that_waits_looks_once_at_what_comes_together() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_item_that_may_not_be_taken_keeps_nobody_from_the_others() {
+async fn inaccessible_item_does_not_block_other_items() {
     within(async {
         let (_server, client) = start().await;
         let queue = Queue::new(&client, "/queue");
@@ -297,7 +300,8 @@ async fn an_item_that_may_not_be_taken_keeps_nobody_from_the_others() {
         for expected in ["first", "second", "third"] {
             assert_eq!(queue.take().await.unwrap(), expected);
         }
-        // Where there is nothing else, it is told: whoever may take nothing must not wait for ever.
+        // With only inaccessible items left, taking fails, so that a client without permission does
+        // not wait forever.
         assert!(queue.try_take().await.unwrap_err().is(Reason::NoAuth));
         assert!(queue.take().await.unwrap_err().is(Reason::NoAuth));
         assert_eq!(queue.count().await.unwrap(), 4);
@@ -306,7 +310,7 @@ async fn an_item_that_may_not_be_taken_keeps_nobody_from_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_foreign_child_does_not_keep_a_transaction_from_its_end() {
+async fn foreign_child_does_not_prevent_finishing_a_transaction() {
     within(async {
         let (_server, client) = start().await;
         let commits = TwoPhaseCommit::new(&client, "/commits").identity("coordinator");
@@ -328,7 +332,7 @@ async fn a_foreign_child_does_not_keep_a_transaction_from_its_end() {
         let (mut left, _) = client.children("/commits").await.unwrap();
         left.sort();
         assert_eq!(left, ["1", "notes"]);
-        // What is not ours stays, and nothing else.
+        // Only the foreign child remains.
         let (left, _) = client.children("/commits/1").await.unwrap();
         assert_eq!(left, ["notes"]);
     })

@@ -1,18 +1,19 @@
 //! Two-phase commit: all participants act, or none does.
 //!
-//! As in ZooKeeper's recipes, with the decision kept where the votes are:
+//! This follows ZooKeeper's recipe, but stores the decision alongside the votes:
 //!
 //! ```text
-//! /transfers                          marked as this recipe's
-//! /transfers/<id>                     participants, timeout; and the decision, once there is one
-//! /transfers/<id>/payload             what it is about
-//! /transfers/<id>/coordinator         until the coordinator has said that it is done
-//! /transfers/<id>/vote-<participant>  empty, then its vote; until the participant is done
+//! /transfers                          marked as owned by this recipe
+//! /transfers/<id>                     participants, timeout and, once made, the decision
+//! /transfers/<id>/payload             the application's data
+//! /transfers/<id>/coordinator         exists until the coordinator calls `done`
+//! /transfers/<id>/vote-<participant>  empty, then the vote; exists until it calls `done`
 //! ```
 //!
-//! A vote is written once: on condition of the version in which it was made. So is the decision: to
-//! commit if all votes are for it, to abort at any time. Any client may make it from the votes, and
-//! of several that try at once one succeeds: it is the same for all, and outlives them.
+//! Each vote and the decision are written once, with a version check. Commit requires every vote to
+//! be for it; abort is possible at any time before that. Any client may derive the decision from
+//! the votes. If several try concurrently, only one succeeds, so all parties see the same decision,
+//! and it outlives their sessions.
 
 mod parties;
 mod round;
@@ -33,16 +34,16 @@ use crate::shared::waiting;
 
 /// The default time to wait for votes.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Attempts at a write while answers are lost or other clients are faster.
+/// The maximum number of attempts at a write, retried after lost responses and conflicts.
 const ATTEMPTS: u32 = 16;
-/// The most participants of a transaction: all of them are created and read in one request.
+/// The maximum number of participants. Their znodes are created and read in a single request.
 const PARTICIPANTS_MAX: usize = 1_000;
-/// Transactions that are read in one request.
+/// The number of transactions to read per request.
 const BATCH: usize = 16;
 
 const PAYLOAD: &str = "payload";
 const COORDINATOR: &str = "coordinator";
-/// Before the participant's name.
+/// The prefix of a vote znode's name, followed by the participant's name.
 const VOTE: &str = "vote-";
 
 /// A participant's vote.
@@ -85,12 +86,12 @@ pub enum Decision {
 struct Record {
     recipe: Kind,
     coordinator: String,
-    /// By this the coordinator recognises its own transaction.
+    /// A random value by which the coordinator recognizes its transaction after a lost response.
     mark: String,
     participants: Vec<String>,
     timeout_ms: u64,
     decision: Option<Decision>,
-    /// Why it was aborted, in words.
+    /// A human-readable reason for an abort.
     reason: Option<String>,
 }
 
@@ -251,7 +252,7 @@ impl TwoPhaseCommit {
                         Err(read) if read.is(Reason::NoNode) => {
                             retry.pause_if_refused(&error).await;
                         }
-                        // The first error says what is not known.
+                        // Return the first error, which reports the unknown outcome.
                         Err(_) => return Err(error.into()),
                     }
                 }
@@ -305,7 +306,8 @@ impl TwoPhaseCommit {
         }
     }
 
-    /// Reads the transactions that have this child, without their payloads: a few would be more than an answer holds.
+    /// Reads those transactions in `ids` that have the child `child`. Payloads are omitted, because
+    /// a few of them could exceed the response size limit.
     async fn read_all(&self, ids: &[String], child: &str) -> Result<Vec<Found>, Error> {
         let mut all = Vec::new();
         for batch in ids.chunks(BATCH) {
@@ -334,7 +336,7 @@ impl TwoPhaseCommit {
     }
 }
 
-/// A transaction that was found.
+/// A transaction returned by `read_all`, with the data of the requested child.
 struct Found {
     id: String,
     record: Record,
@@ -350,7 +352,7 @@ fn decode(path: &str, data: &[u8]) -> Result<Record, Error> {
     })
 }
 
-/// Data that decodes is encoded to the same again.
+/// Asserts that any data that decodes survives an encoding round trip.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn fuzzing(data: &[u8]) {
     if let Some(vote) = Vote::parse(data) {
@@ -396,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_cannot_be_are_refused() {
+    fn check_names_rejects_invalid_ids_and_participants() {
         let names =
             |names: &[&str]| -> Vec<String> { names.iter().map(|&name| name.to_owned()).collect() };
         assert!(check_names("1", &names(&["a", "b"])).is_ok());
@@ -416,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_is_read_as_it_was_written() {
+    fn vote_round_trips_through_its_encoding() {
         for vote in [Vote::Commit, Vote::Abort] {
             assert_eq!(Vote::parse(vote.word()), Some(vote));
         }

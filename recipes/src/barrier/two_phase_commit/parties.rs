@@ -70,9 +70,10 @@ impl Proposal {
 pub struct Participant {
     pub(super) commits: TwoPhaseCommit,
     pub(super) name: String,
-    /// The ids that were handed out, or are not for this participant, while they exist.
+    /// The ids of existing transactions that were already returned or do not involve this
+    /// participant.
     pub(super) given: BTreeSet<String>,
-    /// Those that are yet to be handed out, and when they began.
+    /// The transactions not yet returned, with the zxid that created each.
     pub(super) waiting: BTreeMap<String, Zxid>,
 }
 
@@ -97,7 +98,7 @@ impl Participant {
             claim_patiently(client, path, Kind::TwoPhaseCommit, acl).await?;
             let read = waiting::read(client, || client.children(path).watch()).await;
             let ((mut ids, _), watcher) = match read {
-                // Deleted since.
+                // The directory was deleted after the claim.
                 Err(error) if error.is(Reason::NoNode) => continue,
                 read => read?,
             };
@@ -108,10 +109,11 @@ impl Participant {
             let found = self.commits.read_all(&ids, &child).await?;
             self.waiting
                 .extend(found.into_iter().map(|it| (it.id, it.created)));
-            // A vote's znode is made with its transaction, and never again.
+            // Vote znodes are created only with their transaction, so the remaining ids can never
+            // involve this participant.
             ids.retain(|id| !self.waiting.contains_key(id));
             self.given.extend(ids);
-            // In the same order for all, or each would wait for the vote of another.
+            // All participants must use the same order, or they could wait for each other's votes.
             while let Some((id, _)) = self.waiting.iter().min_by_key(|(_, created)| **created) {
                 let id = id.clone();
                 let ballot = self.ballot(&id, &child).await?;
@@ -203,7 +205,7 @@ impl Ballot {
         let path = self.round.child(&self.child);
         let mut retry = Retry::new(client);
         for _ in 0..ATTEMPTS {
-            // It was created empty, and is written once.
+            // The vote znode is created empty and written once, so its version must be 0.
             let Err(error) = client.set(&path, vote.word()).if_version(0).await else {
                 return Ok(());
             };

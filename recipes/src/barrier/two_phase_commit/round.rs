@@ -1,7 +1,7 @@
-//! One transaction from its votes to its decision, and to its end: the steps that coordinator and
-//! participants share.
+//! The steps of a transaction that the coordinator and participants share: deciding and cleaning
+//! up.
 //!
-//! Every write depends on a version, so that any of them may make it, and may repeat it.
+//! Every write is conditional on a version, so any party may perform or repeat it.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::Error;
 use crate::shared::retry::Retry;
 use crate::shared::waiting;
 
-/// Attempts at a step that all participants take at the same time.
+/// The maximum number of attempts in `finish`, where all participants contend concurrently.
 const FINISH_ATTEMPTS: u32 = 100;
 
 /// One transaction.
@@ -26,16 +26,16 @@ pub(super) struct Round {
     pub(super) timeout: Duration,
 }
 
-/// The role of one that waits for a decision, which says what to watch.
+/// The role of a party that waits for a decision, which determines what it watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// It makes the decision when the votes are there: it watches them all.
+    /// Watches all votes, and makes the decision once they are in.
     Coordinator,
-    /// It watches the decision only.
+    /// Watches only the decision.
     Participant,
 }
 
-/// Watches for changes, any of which is a reason to read again.
+/// The watches that trigger a re-read of the transaction.
 #[derive(Debug, Default)]
 struct Signs {
     all: Option<WatchStream>,
@@ -47,12 +47,12 @@ impl Signs {
         self.all.is_none() && self.first.is_none()
     }
 
-    /// Waits for one of them. Cancel safe.
+    /// Waits for a watch to fire. Cancel safe.
     async fn next(&mut self) {
         if let Some(events) = &mut self.all
             && events.next().await.is_err()
         {
-            // In the next session, if there is one.
+            // The caller sets the watch again in the next session, if there is one.
             self.all = None;
         }
         if let Some(watcher) = &mut self.first {
@@ -71,14 +71,15 @@ impl Round {
         format!("{}/{VOTE}{participant}", self.path)
     }
 
-    /// The decision, made now if the votes allow it, or to abort if that is what is wanted.
+    /// Returns the decision, making it now if the votes determine it. If they do not, aborts with
+    /// the reason `abort`, or returns `None` if no reason is given.
     ///
     /// Cancel safe, and safe to repeat.
     pub(super) async fn settle(&self, abort: Option<&str>) -> Result<Option<Decision>, Error> {
         let mut retry = Retry::new(&self.client);
         for attempt in 0..ATTEMPTS {
             if attempt > 0 {
-                // This server may be behind the one that knows why.
+                // This server may not have applied the write that made the last attempt fail.
                 waiting::read(&self.client, || self.client.sync(&self.path)).await?;
             }
             let (data, stat) = waiting::read(&self.client, || self.client.get(&self.path)).await?;
@@ -98,7 +99,7 @@ impl Round {
             let set = self.client.set(&self.path, text).if_version(stat.version);
             match set.await {
                 Ok(_) => return Ok(Some(decision)),
-                // Another client was faster, or the answer was lost: it is read again.
+                // Another client wrote first, or the response was lost. Read again.
                 Err(error) if error.is(Reason::BadVersion) => {}
                 Err(error) if is_worth_another(&error) => retry.pause_if_refused(&error).await,
                 Err(error) => return Err(error.into()),
@@ -110,8 +111,8 @@ impl Round {
         })
     }
 
-    /// The decision that the votes allow so far. Votes do not change, so it does not matter if some
-    /// came since.
+    /// Returns the decision that the votes determine so far, if any. Votes never change, so votes
+    /// cast after the read cannot invalidate it.
     async fn count(&self, record: &Record) -> Result<Option<(Decision, Option<String>)>, Error> {
         let reads = || {
             let reads = self.client.read_many();
@@ -123,7 +124,7 @@ impl Round {
         for (name, vote) in record.participants.iter().zip(votes) {
             let vote = match vote {
                 Read::Data(data, _) => Vote::parse(&data),
-                // Not before there is a decision, which the next attempt will see.
+                // A vote znode is deleted only after the decision, which the next attempt sees.
                 _ => None,
             };
             match vote {
@@ -143,7 +144,7 @@ impl Round {
         let began = Instant::now();
         let mut signs = Signs::default();
         loop {
-            // From here on, no change is missed.
+            // Set the watches before reading, so that no change is missed.
             if signs.is_empty() {
                 signs = self.watch(role).await?;
             }
@@ -182,8 +183,8 @@ impl Round {
         })
     }
 
-    /// Deletes a child of the transaction, and the whole transaction with the last one. The version
-    /// tells those that do so at the same time which of them is the last.
+    /// Deletes a child of the transaction, and the whole transaction with the last party's child.
+    /// If parties finish concurrently, the version check determines which one is last.
     pub(super) async fn finish(&self, child: &str) -> Result<(), Error> {
         let (payload, own) = (self.child(PAYLOAD), self.child(child));
         let mut backoff = waiting::Backoff::new(&self.client);
@@ -200,9 +201,9 @@ impl Round {
             let [Read::Data(data, stat), Read::Children(names)] = &reads[..] else {
                 match waiting::read(&self.client, || self.client.get(&self.path)).await {
                     Ok(_) => continue,
-                    // All are done, this one before.
+                    // All parties have finished, including this one in an earlier attempt.
                     Err(error) if error.is(Reason::NoNode) => return Ok(()),
-                    // It may not be read, say.
+                    // For example, read permission is missing.
                     Err(error) => return Err(error.into()),
                 }
             };
@@ -220,7 +221,7 @@ impl Round {
                 let steps = steps.delete(&own).delete(&payload);
                 match names.iter().find(|name| *name != child && *name != PAYLOAD) {
                     None => steps.delete(&self.path).if_version(stat.version),
-                    // A child of others: it stays, and so does its parent.
+                    // Keep a child that this recipe did not create, and therefore its parent.
                     Some(name) => {
                         tracing::warn!(
                             path = self.path,
@@ -237,7 +238,7 @@ impl Round {
             };
             match finished.await {
                 Ok(_) => return Ok(()),
-                // Another client was faster, or the answer was lost: it is read again.
+                // Another client wrote first, or the response was lost. Read again.
                 Err(error)
                     if [Reason::BadVersion, Reason::NoNode, Reason::NotEmpty]
                         .iter()
@@ -253,7 +254,7 @@ impl Round {
     }
 }
 
-/// Whether the outcome is unknown, and another attempt does no harm.
+/// Returns true if the session is alive and the error is retryable or its outcome is unknown.
 pub(super) fn is_worth_another(error: &ClientError) -> bool {
     !error.needs_new_session() && (error.is_retryable() || error.outcome() == Outcome::Unknown)
 }

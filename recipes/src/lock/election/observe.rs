@@ -1,4 +1,4 @@
-//! Observers of an election: they follow its leaders without standing.
+//! Observers of an election, which follow its leaders without campaigning.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -19,8 +19,8 @@ use crate::lock::wait_queue::contenders::Contenders;
 use crate::lock::wait_queue::view::Holder;
 use crate::shared::directory::refuse_strangers;
 
-/// Events that wait for a reader. Beyond that, nothing is read from the server until the reader has
-/// caught up; then it gets the current leader.
+/// The capacity of the event buffer. When it is full, the observer stops reading from the server
+/// until the reader catches up, and then reports the current leader.
 const EVENTS_MAX: usize = 16;
 /// The pause after a failure.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -115,7 +115,7 @@ struct Observer {
     last: Option<LeaderEvent>,
 }
 
-/// The leader, with watches that tell when this may have changed.
+/// The current leader, and the watches that fire when it may have changed.
 struct Seen {
     leader: Option<Leader>,
     changes: Vec<Watcher>,
@@ -202,8 +202,9 @@ impl Observer {
         self.tell.send(Ok(event)).await.ok();
     }
 
-    /// Reads the leader. It watches the record and the leader's znode, so that other candidates do
-    /// not wake an observer; only where a leader may write no record, all candidates are watched.
+    /// Reads the leader. Only the record and the leader's znode are watched, so that other
+    /// candidates do not wake the observer. In a mixed election, where a leader may write no
+    /// record, the list of candidates is watched too unless a live leader is recorded.
     async fn look(&self) -> Result<Seen, Error> {
         let client = &self.line.client;
         let path = &self.line.path;
@@ -212,7 +213,7 @@ impl Observer {
                 Err(error) if error.is(Reason::NoNode) => {}
                 read => break read?,
             }
-            // Its creation is a change as well.
+            // The directory does not exist, so watch for its creation.
             let (exists, created) = client.exists(path).watch().await?;
             if exists.is_none() {
                 return Ok(Seen {
@@ -265,7 +266,8 @@ fn recorded(record: Record, token: FencingToken) -> Leader {
     }
 }
 
-/// The first in line, if it is of another library. Leaders of ours are on record.
+/// Returns the first queued candidate if it uses another library. This crate's leaders write a
+/// record instead.
 async fn unrecorded(line: &Contenders, record: &Record) -> Result<Option<Leader>, Error> {
     let holder = line.holder().await?;
     // go-zookeeper marks its names as this crate does, but stores no identity.
@@ -299,7 +301,7 @@ pub(super) async fn leader(line: &Contenders, is_mixed: bool) -> Result<Option<L
     }
 }
 
-/// Resolves when the first of them does.
+/// Resolves when any of the watches fires.
 async fn any(mut watchers: Vec<Watcher>) {
     std::future::poll_fn(|context| {
         let mut polled = watchers

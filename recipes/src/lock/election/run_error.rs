@@ -1,4 +1,4 @@
-//! Why an election has ended, with the error of the leader's work inside.
+//! The error that ends an election, which may wrap the error of the leader's work.
 
 use std::any::Any;
 use std::error::Error as StdError;
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_error_of_the_work_is_in_the_chain() {
+    fn boxed_work_error_is_in_the_source_chain() {
         let kind = Some(io::ErrorKind::StorageFull);
         assert_eq!(found(&RunError::Work(full()).boxed()), kind);
         let of_the_work: Boxed = full().into();
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn work_may_fail_with_what_is_no_error() {
+    fn work_error_only_needs_display() {
         let error = RunError::Work("no ink");
         assert!(error.source().is_none());
         assert!(error.to_string().contains("no ink"), "{error}");

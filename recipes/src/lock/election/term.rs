@@ -1,4 +1,4 @@
-//! A term of leadership, as the leader's work sees it.
+//! The context of one term of leadership.
 
 use std::fmt;
 use std::time::Duration;

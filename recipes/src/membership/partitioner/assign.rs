@@ -1,8 +1,8 @@
-//! The assignment of partitions to members, which each member computes by itself.
+//! The assignment of partitions to members, which each member computes independently.
 //!
-//! So it may depend on nothing but the view, which is the same for all once all are up to date.
-//! Until then results may differ, which costs no more than a detour: the znode of a partition
-//! decides who has it.
+//! The assignment must therefore depend only on the view, which is identical on all members once
+//! they are up to date. Until then their results may differ. That only causes extra moves, because
+//! a partition's znode determines its owner.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub fn balanced(view: &View<'_>) -> BTreeMap<String, String> {
         view.partitions.iter().filter(owner).count()
     };
     let mut ranks: Vec<(usize, &String)> = view.members.iter().map(|m| (owned(m), m)).collect();
-    // The remainder of the division stays with those that have most.
+    // The remainder of the division goes to the members that already own the most.
     ranks.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(b.1)));
     let least = view.partitions.len() / view.members.len();
     let more = view.partitions.len() % view.members.len();
@@ -81,14 +81,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_is_assigned_evenly_and_no_more_moves_than_must(
+        fn balanced_assigns_evenly_with_minimal_moves(
             partitions in 0_usize..40,
             members in 1_usize..9,
             owners in proptest::collection::vec(0_usize..12, 40),
         ) {
             let (partitions, members) = (names("p", partitions), names("m", members));
             let all = names("m", 12);
-            // Some of them have left, some partitions nobody has.
+            // Some owners have left the group, and some partitions have no owner.
             let owners: BTreeMap<String, String> = partitions
                 .iter()
                 .zip(&owners)
@@ -101,21 +101,21 @@ mod tests {
             let counts = counts(&assigned, &members);
             let (least, most) = (counts.iter().min(), counts.iter().max());
             prop_assert!(most.unwrap() - least.unwrap() <= 1);
-            // What a member had stays unless it has more than any may have.
+            // A member keeps its partitions up to its fair share.
             let most_allowed = partitions.len().div_ceil(members.len());
             for member in &members {
                 let had: Vec<_> = owners.iter().filter(|(_, owner)| *owner == member).collect();
                 let kept = had.iter().filter(|(p, owner)| assigned.get(*p) == Some(owner)).count();
                 prop_assert!(kept >= had.len().min(most_allowed.saturating_sub(1)));
             }
-            // All of it is there: nothing moves any more.
+            // The assignment is stable: once it is applied, nothing moves.
             let view = View { owners: &assigned, ..view };
             prop_assert_eq!(balanced(&view), assigned);
         }
 
-        /// However the moves are interleaved with new decisions, they come to an end.
+        /// Rebalancing terminates however the moves are interleaved with new assignments.
         #[test]
-        fn members_that_decide_by_what_is_there_come_to_agree(
+        fn independent_members_converge_on_one_assignment(
             partitions in 0_usize..20,
             members in 1_usize..6,
             turns in proptest::collection::vec(0_usize..6, 400),
@@ -123,7 +123,8 @@ mod tests {
             let (partitions, members) = (names("p", partitions), names("m", members));
             let mut owners: BTreeMap<String, String> = BTreeMap::new();
             let steps = turns.iter().map(|turn| turn % members.len());
-            // One move at a time, by whoever's turn it is; all have theirs in the end.
+            // Each turn makes one move. Round-robin turns follow the random ones, so that every
+            // member finishes.
             let rest = (0..members.len() * partitions.len() * 4).map(|turn| turn % members.len());
             for turn in steps.chain(rest) {
                 let me = &members[turn];

@@ -1,4 +1,4 @@
-//! The partitions that a member holds, and the changes that its owner has not read yet.
+//! The partitions that a member holds, and the changes that the application has not read yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,7 +31,7 @@ pub(super) enum Hold {
     Held,
     Revoked,
     Lost,
-    /// It is free.
+    /// The partition was released and is free for other members.
     Released,
 }
 
@@ -46,7 +46,7 @@ pub struct Partition {
     releases: mpsc::UnboundedSender<Release>,
 }
 
-/// The guard that was dropped.
+/// The message that a dropped guard sends to the task.
 #[derive(Clone, Debug)]
 pub(super) struct Release {
     pub(super) name: String,
@@ -88,7 +88,7 @@ impl Partition {
 
     /// Returns true if another member may own the partition.
     pub fn is_lost(&self) -> bool {
-        // A task that is gone cannot have said so.
+        // If the task has ended, it can no longer report a loss, so assume one.
         matches!(*self.hold.borrow(), Hold::Lost | Hold::Released)
             || self.hold.has_changed().is_err()
     }
@@ -116,19 +116,19 @@ impl Drop for Partition {
             name: self.name.clone(),
             token: self.token,
         };
-        // The task has ended: so has the session.
+        // Sending fails only if the task has ended, and then there is nothing left to release.
         self.releases.send(release).ok();
     }
 }
 
-/// The state that the task and the owner share.
+/// The state shared by the background task and the application's handle.
 pub(super) struct Shared {
     inner: Mutex<Inner>,
-    /// There is a change for the owner.
+    /// Wakes the application when there is a change to read.
     pub(super) told: Notify,
-    /// All was lost: the task has to react.
+    /// Wakes the task when all partitions are lost.
     pub(super) lost: Notify,
-    /// One message for each guard: as many as there are partitions, and no more.
+    /// Unbounded, but each guard sends only one message, so the number of partitions limits it.
     releases: mpsc::UnboundedSender<Release>,
 }
 
@@ -138,7 +138,7 @@ struct Inner {
     acquired: Vec<Partition>,
     revoked: BTreeSet<String>,
     lost: BTreeSet<String>,
-    /// Counts how often all was lost.
+    /// The number of times that all partitions were lost.
     losses: u64,
     is_over: bool,
 }
@@ -195,7 +195,8 @@ impl Shared {
         self.inner.lock().losses
     }
 
-    /// `false`: all was lost since `losses`, and this with it.
+    /// Records an acquired partition. Returns `false` if all partitions, including this one, were
+    /// lost since the caller read `losses`.
     pub(super) fn acquire(&self, name: &str, token: Zxid, losses: u64) -> bool {
         let mut inner = self.inner.lock();
         if inner.losses != losses {
@@ -214,7 +215,7 @@ impl Shared {
         true
     }
 
-    /// Revokes them, each once.
+    /// Revokes the named partitions, skipping those that are already revoked.
     pub(super) fn revoke<'a>(&self, names: impl IntoIterator<Item = &'a String>) {
         let mut inner = self.inner.lock();
         let mut unseen = Vec::new();
@@ -225,7 +226,7 @@ impl Shared {
             if held.hold.send_replace(Hold::Revoked) == Hold::Revoked {
                 continue;
             }
-            // One that the owner has not taken yet is released at once.
+            // A guard that the application has not taken yet is released immediately.
             match withdraw(&mut inner, name) {
                 Some(guard) => unseen.push(guard),
                 None => drop(inner.revoked.insert(name.clone())),
@@ -236,7 +237,7 @@ impl Shared {
         self.told.notify_one();
     }
 
-    /// It is not ours any more.
+    /// Marks a partition as lost.
     pub(super) fn lose(&self, name: &str) {
         let mut inner = self.inner.lock();
         let unseen = lose(&mut inner, name);
@@ -256,7 +257,7 @@ impl Shared {
         self.lost.notify_one();
     }
 
-    /// Frees it: others may have it.
+    /// Marks a partition as released, so that other members may own it.
     pub(super) fn free(&self, name: &str) {
         let mut inner = self.inner.lock();
         if let Some(held) = inner.held.remove(name) {
@@ -272,7 +273,7 @@ impl Shared {
     }
 }
 
-/// Removes a guard that the owner has not taken yet. To be dropped without the lock.
+/// Removes a guard that the application has not taken yet. Drop it after releasing the mutex.
 fn withdraw(inner: &mut Inner, name: &str) -> Option<Partition> {
     let at = inner.acquired.iter().position(|one| one.name == name)?;
     Some(inner.acquired.swap_remove(at))
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_and_goes_unseen_is_not_told() {
+    fn partition_revoked_or_lost_before_it_is_taken_is_not_reported() {
         let (releases, mut released) = mpsc::unbounded_channel();
         let shared = Shared::new(releases);
         assert!(shared.acquire("a", Zxid(1), 0));
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_of_all_reaches_guards_and_what_is_just_being_acquired() {
+    fn lose_all_affects_held_guards_and_acquisitions_in_flight() {
         let (releases, _released) = mpsc::unbounded_channel();
         let shared = Shared::new(releases);
         let losses = shared.losses();

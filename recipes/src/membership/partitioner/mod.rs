@@ -1,9 +1,10 @@
 //! A set of partitions, divided among the members of a group.
 //!
-//! The owner of a partition has the ephemeral znode `owners/<partition>`; that alone decides, so
-//! none is owned twice. Each member follows the directory, computes its assignment ([`balanced`]),
-//! gives back other partitions, and takes those that are free. To give one back it revokes the
-//! guard, and deletes the znode when the guard was dropped; only then can another member take it.
+//! Ownership of a partition is determined solely by the ephemeral znode `owners/<partition>`, so no
+//! partition has two owners. Each member watches the directory, computes its assignment
+//! ([`balanced`]), releases the partitions that are not assigned to it, and acquires its own once
+//! they are free. To release a partition, a member revokes the guard and deletes the znode after
+//! the guard is dropped. Only then can another member acquire it.
 
 mod assign;
 mod guard;
@@ -27,7 +28,7 @@ use crate::membership::follow::join;
 use crate::membership::group::{Group, check_name};
 use crate::shared::directory::{Kind, claim_with_acl, create};
 
-/// The time without a change of members before partitions move.
+/// The default time for which the membership must be stable before partitions move.
 const HOLD_OFF: Duration = Duration::from_secs(2);
 
 /// Divides a set of partitions among live members. This type configures and joins one member.
@@ -151,7 +152,8 @@ impl Partitioner {
         }
         claim_with_acl(&self.client, &self.path, Kind::Partitioner, &self.acl).await?;
         let owners = join(&self.path, "owners");
-        // A client that may delete there could take a partition from its owner.
+        // Apply the ACL here too: a client with DELETE permission could take a partition from its
+        // owner.
         create(&self.client, &owners, Vec::new(), &self.acl).await?;
         let members = join(&self.path, "members");
         let group = Group::new(&self.client, &members).acl(self.acl.clone());
@@ -295,7 +297,7 @@ impl Partitions {
             stop,
         } = self;
         drop(stop);
-        // Guards that the owner has not taken yet are not in use.
+        // Guards that the application has not taken yet are not in use.
         drop(shared.take());
         while state.changed().await.is_ok() {}
     }

@@ -1,9 +1,9 @@
-//! An instance of a service, as its znode has it.
+//! A service instance and its JSON encoding.
 //!
-//! The JSON is that of Curator's `x-discovery` (`ServiceInstance`, `serviceType` `DYNAMIC`), so
-//! that either finds the other's instances. Tags and metadata have keys of their own, which Curator
-//! leaves alone. Its `payload` has to be of the class that all readers of the service expect, or
-//! they fail for the whole service: it is null, unless the user sets it.
+//! The JSON matches Curator's `x-discovery` (`ServiceInstance`, `serviceType` `DYNAMIC`), so each
+//! library finds the other's instances. Tags and metadata use separate keys, which Curator ignores.
+//! The `payload` is null unless the user sets it, because a Curator reader fails for the whole
+//! service if a payload is not of the class that it expects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +46,7 @@ pub struct Instance {
     pub tags: BTreeSet<String>,
     /// Arbitrary key-value data for callers.
     pub metadata: BTreeMap<String, String>,
-    /// Other fields of its znode, kept when it is written again.
+    /// All other JSON fields, preserved when the instance is written back.
     rest: serde_json::Map<String, Value>,
 }
 
@@ -144,7 +144,8 @@ impl Instance {
         set("registrationTimeUTC", json!(self.registered_ms));
         set("serviceType", json!("DYNAMIC"));
         set("enabled", json!(self.enabled));
-        // With these, the payload cannot hold the tags of earlier versions.
+        // If the payload looks like the tags of earlier versions, write both keys even when empty,
+        // so that it is not decoded as tags.
         let is_payload = object.get(PAYLOAD).and_then(Told::read).is_some();
         for (key, value, is_empty) in [
             (TAGS, json!(self.tags), self.tags.is_empty()),
@@ -161,7 +162,8 @@ impl Instance {
         Value::Object(object).to_string().into_bytes()
     }
 
-    /// The instance that a znode of this name is; `None` if it is none.
+    /// Decodes the znode named `node`. Returns `None` if the data is not a valid instance or its id
+    /// does not match the name.
     pub(super) fn read(node: &str, data: &[u8]) -> Option<Self> {
         let mut instance = Self::from_json(data)?;
         if instance.id == node {
@@ -176,7 +178,7 @@ impl Instance {
         Some(instance)
     }
 
-    /// `None`: that is no instance.
+    /// Returns `None` if `data` is not a valid instance.
     pub(super) fn from_json(data: &[u8]) -> Option<Self> {
         let mut rest: serde_json::Map<String, Value> = serde_json::from_slice(data).ok()?;
         let text = |value: Value| match value {
@@ -205,7 +207,7 @@ impl Instance {
             address,
             port: plain,
             ssl_port: ssl,
-            // Older versions of Curator do not write it.
+            // Older versions of Curator omit this field.
             enabled: enabled.unwrap_or(true),
             registered_ms: registered.and_then(|value| value.as_u64()).unwrap_or(0),
             tags: told.tags,
@@ -215,7 +217,7 @@ impl Instance {
     }
 }
 
-/// Which of Curator's kinds it is.
+/// Curator's service type, such as `DYNAMIC` or `DYNAMIC_SEQUENTIAL`.
 #[derive(serde::Deserialize)]
 struct Kind {
     #[serde(rename = "serviceType")]
@@ -239,10 +241,11 @@ impl Told {
         serde::Deserialize::deserialize(payload).ok()
     }
 
-    /// Removes the fields from the object. Keys of these names that hold something else stay.
+    /// Extracts the tags and metadata from `object`. A key whose value has the wrong type is left
+    /// in place.
     fn take(object: &mut serde_json::Map<String, Value>) -> Self {
         if !object.contains_key(TAGS) && !object.contains_key(METADATA) {
-            // Earlier versions had them there.
+            // Earlier versions stored tags and metadata in the payload.
             let told = object.get(PAYLOAD).and_then(Self::read);
             return told.map_or_else(Self::default, |told| {
                 object.remove(PAYLOAD);
@@ -272,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instance_is_what_its_json_says() {
+    fn instance_round_trips_through_json() {
         let plain = Instance::new("billing", "7").address("10.0.0.7").port(80);
         let full = plain
             .clone()
@@ -287,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_that_know_no_tags_find_no_payload() {
+    fn tags_are_stored_outside_the_payload() {
         let tagged = Instance::new("billing", "7").tag("canary");
         let written: Value = serde_json::from_slice(&tagged.to_json()).unwrap();
         assert_eq!(written["payload"], Value::Null);
@@ -301,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_read_where_earlier_versions_had_them() {
+    fn tags_are_read_from_the_legacy_payload() {
         let json = br#"{"name":"billing","id":"7","address":"","port":null,"sslPort":null,
             "payload":{"tags":["canary"],"metadata":{"weight":"3"}},"registrationTimeUTC":0,
             "serviceType":"DYNAMIC","enabled":true,"uriSpec":null}"#;
@@ -311,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_tags_is_kept() {
+    fn fields_that_resemble_tags_survive_a_round_trip() {
         let tags = [None, Some(json!(5)), Some(json!([])), Some(json!(["a"]))];
         let metadata = [
             None,
@@ -339,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_of_curator_that_the_server_has_numbered_has_its_number_in_the_id() {
+    fn sequential_curator_instance_has_its_sequence_number_in_the_id() {
         let json = |kind: &str| {
             format!(r#"{{"name":"web","id":"java","address":"a","serviceType":"{kind}"}}"#)
         };
@@ -355,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_of_curator_is_read_and_what_we_do_not_know_is_kept() {
+    fn curator_instance_is_read_and_unknown_fields_are_preserved() {
         let json = br#"{"name":"test","id":"2dfdf0e4","address":"10.20.30.40","port":1234,
             "sslPort":null,"payload":{"@class":"com.example.Details","description":"x"},
             "registrationTimeUTC":1325129459728,"serviceType":"DYNAMIC","enabled":true,
@@ -371,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_instance_is_none() {
+    fn from_json_rejects_malformed_instances() {
         for data in [
             &b""[..],
             b"x",
@@ -382,7 +385,7 @@ mod tests {
         ] {
             assert_eq!(Instance::from_json(data), None);
         }
-        // Numbers that no port can have are none.
+        // Out-of-range ports are read as `None`.
         let odd = br#"{"name":"a","id":"b","port":70000,"sslPort":-1,"enabled":"yes"}"#;
         let instance = Instance::from_json(odd).unwrap();
         assert_eq!(

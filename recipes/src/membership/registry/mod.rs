@@ -1,9 +1,9 @@
-//! A registry of services: their instances, and a choice among them.
+//! A service registry: registration, discovery and selection of instances.
 //!
-//! The layout and the JSON are those of Curator's `x-discovery`: an ephemeral znode
-//! `<base>/<service>/<id>` for each instance. An instance is registered when it says that it is ready,
-//! and is again after its session has expired. Instances that others have registered for good
-//! (Curator's `STATIC`) are found as well.
+//! The layout and JSON match Curator's `x-discovery`: one ephemeral znode `<base>/<service>/<id>`
+//! per instance. An instance is registered once it is marked ready, and registered again after
+//! session expiry. Persistent instances registered by other clients (Curator's `STATIC`) are
+//! discovered too.
 
 mod instance;
 mod selection;
@@ -242,7 +242,7 @@ pub struct Registration {
 struct Registering {
     registry: Registry,
     instance: Mutex<Instance>,
-    /// Locked during a change: one at a time, each complete.
+    /// Locked for the whole of each change, so that changes are serialized.
     kept: tokio::sync::Mutex<Option<KeptNode>>,
 }
 
@@ -358,7 +358,7 @@ fn now_ms(client: &Client) -> u64 {
     u64::try_from(ms).unwrap_or(u64::MAX)
 }
 
-/// An instance, and the writes that made it.
+/// An instance with the creation zxid and owning session of its znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Registered {
     instance: Arc<Instance>,
@@ -537,7 +537,7 @@ impl Selector {
     }
 }
 
-/// Data that decodes is encoded to the same again.
+/// Asserts that any data that decodes survives an encoding round trip.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn fuzzing(data: &[u8]) {
     if let Some(instance) = Instance::from_json(data) {
