@@ -1,4 +1,5 @@
-//! The listening side: who connects, and whether it may. What it asks for then is for `lanes`.
+//! The peer port's listener, which identifies and admits connections. The `lanes` module then
+//! serves their requests.
 //!
 //! Each connection has one task, and their number is bounded.
 
@@ -35,15 +36,16 @@ use crate::system::tasks::on_this_host;
 
 /// How long a connection may take to identify itself.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
-/// Connections at once. Six other servers with their lanes need at most 60. The rest is for connections
-/// that only one side has given up, and for strangers.
+/// The limit on concurrent connections. Six peers need at most 60 for their lanes. The rest allows
+/// for half-open connections and unauthenticated clients.
 const CONNECTIONS_MAX: usize = 512;
 /// Connections waiting to be accepted.
 pub(crate) const BACKLOG: u32 = 128;
 /// Pause before accepting again when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The versions of the releases that send a [`Kind::Probe`] without a checksum, or a [`Rejoin`] without a run.
+/// The protocol versions of the releases that send a [`Kind::Probe`] without a checksum, or a
+/// [`Rejoin`] without `run`.
 const FIRST_VERSIONS: (u16, u16) = (1, 1);
 
 type Reader = FrameReader<ReadHalf>;
@@ -62,7 +64,7 @@ pub(crate) struct PeerPort<S> {
     refused: Mutex<BTreeMap<u64, String>>,
     refusals: LogLimit,
     runs: Arc<PeerProcesses>,
-    /// To find out which of two processes is a server.
+    /// Used to determine which of two processes that claim a server's id is that server.
     peers: Option<Peers>,
     tls: Option<Arc<PeerTls>>,
 }
@@ -103,7 +105,8 @@ impl<S: Service> PeerPort<S> {
         }
     }
 
-    /// Lets the port check at a server's address whether it is the process that connects.
+    /// Lets the port verify that a connecting process is the one that responds at its server's
+    /// address.
     #[must_use]
     pub(crate) fn with_peers(self, peers: Peers) -> Self {
         Self {
@@ -112,13 +115,14 @@ impl<S: Service> PeerPort<S> {
         }
     }
 
-    /// Has connections encrypted, and certificates compared with the servers they are shown for.
+    /// Enables TLS, and checks each certificate against the hosts of the server id that the peer
+    /// claims.
     #[must_use]
     pub(crate) fn with_tls(self, tls: Option<Arc<PeerTls>>) -> Self {
         Self { tls, ..self }
     }
 
-    /// Begins to serve requests other than status requests.
+    /// Starts serving all requests. Until then, only status requests are served.
     pub(crate) fn open(&self, service: Arc<S>) {
         if self.service.set(service).is_err() {
             tracing::error!("the peer port was opened twice; report this bug");
@@ -179,7 +183,9 @@ impl<S: Service> PeerPort<S> {
         tasks.wait().await;
     }
 
-    /// Most ends are the dialler's business, which asks again. Whose certificate is not believed learns no reason there.
+    /// Logs why a connection ended. Most causes are logged at debug level, because the dialler
+    /// reports them and retries. A TLS rejection is a warning, because the dialler does not learn
+    /// the reason.
     fn on_ended(&self, address: SocketAddr, error: &Ended) {
         let is_refusal = self.tls.is_some()
             && matches!(error, Ended::Connection(error) if tls::is_refusal(error));
@@ -284,7 +290,7 @@ impl<S: Service> PeerPort<S> {
         Ok(())
     }
 
-    /// Refuses who says to be `server` and shows the certificate of another host.
+    /// Refuses a peer that claims to be `server` but presents another host's certificate.
     fn check_certificate(
         &self,
         reader: &Reader,
@@ -383,7 +389,8 @@ impl<S: Service> PeerPort<S> {
         let (oldest, newest) = hello.versions;
         let is_compatible = newest >= VERSIONS.0 && oldest <= VERSIONS.1;
         let me = match self.check_identity(hello) {
-            // Another reason takes precedence over the version. A server of a replaced ensemble needs it to stop serving.
+            // Other refusals take precedence over a version mismatch, because a server of a
+            // replaced ensemble needs that reason to stop serving.
             Err(refusal) if refusal.code != RefusalCode::Starting => return Err(refusal),
             checked if is_compatible => checked?,
             _ => return Err(Refusal::for_versions(hello.from.server, hello.versions)),
@@ -400,11 +407,12 @@ impl<S: Service> PeerPort<S> {
         Ok((me, connected))
     }
 
-    /// Checks that the dialler means this server and may talk to it. Returns this server's identity.
+    /// Checks that the dialler intended to reach this server and is admitted. Returns this server's
+    /// identity.
     fn check_identity(&self, hello: &Hello) -> Result<PeerIdentity, Refusal> {
         let starting = || Refusal::new(RefusalCode::Starting, "the server is still starting");
         let Some(me) = self.policy.own_identity() else {
-            // Admission takes note of the server, which may be what this start waits for.
+            // `admit` also records the peer, which startup may be waiting for.
             self.policy.admit(hello.from)?;
             return Err(starting());
         };
@@ -443,7 +451,7 @@ impl<S: Service> PeerPort<S> {
 
     /// Logs a refusal, unless it repeats the server's last one.
     fn on_refused(&self, server: u64, address: SocketAddr, refusal: &Refusal) {
-        /// Refused servers to remember; strangers may claim any id.
+        /// The limit on remembered refusals, because an unauthenticated client can claim any id.
         const REMEMBERED_MAX: usize = 256;
         let mut refused = self.refused.lock();
         if refused.get(&server) == Some(&refusal.reason) {

@@ -1,10 +1,10 @@
-//! Tells a server from a copy of it.
+//! Distinguishes a server from a copy of it.
 //!
-//! A copy of a data directory or of a machine is a second process with the same id, data and vote.
-//! If both counted as one server, two leaders could be elected. Each process draws a number at its
-//! start, which tells them apart. The one that answers at the server's address is the server. If
-//! none answers there, the server may have moved: then the connected one stays for a few
-//! seconds more.
+//! A copy of a data directory or of a machine yields a second process with the same id, data and
+//! vote. If both counted as one server, two leaders could be elected. Each process therefore picks
+//! a random run number at startup. The process that responds at the server's address is the server.
+//! If none responds there, the server may have moved, and a new process replaces the connected one
+//! after a few seconds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,11 +19,13 @@ use super::wire::{
     PeerIdentity, PeerResponse, Refusal, RefusalCode, Rejoin, Standing, StatusAsked,
 };
 
-/// How long a connected process keeps out another one. The connections of a machine that has failed can look open for longer.
+/// How long a connected process blocks another with the same id. The wait is bounded because a
+/// failed machine's connections can appear open for longer.
 const OLD_CONNECTIONS_PATIENCE: Duration = Duration::from_secs(5);
-/// The least time that a server gets to respond at its address. The process that connects waits for a second.
+/// The minimum timeout for a lookup at a server's address. The connecting process waits one second
+/// for its handshake.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// The same where a server asks to be taken in again, which waits longer.
+/// The lookup timeout for a rejoin request, whose sender waits longer.
 const RETURN_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The process that counts as each of the connected servers.
@@ -83,8 +85,9 @@ impl PeerProcesses {
         refused_for.unwrap_or_default().max(PATIENCE)
     }
 
-    /// Registers a connection, unless another process counts as the server. `found` is the process
-    /// that answers at the server's address, and that address. The lookup of that process began at `begun`.
+    /// Registers a connection, unless another process counts as the server. `found` is the run
+    /// number of the process that responds at the server's address, and that address. `begun` is
+    /// when that lookup started.
     pub(super) fn connect(
         self: &Arc<Self>,
         from: PeerIdentity,
@@ -131,7 +134,8 @@ impl PeerProcesses {
     }
 }
 
-/// Without the port, which differs each time: the same refusal is logged once.
+/// Builds the refusal for a duplicate process. It omits the source port, which differs per
+/// connection, so that repeated refusals are logged once.
 fn duplicate(server: u64, place: &str, address: SocketAddr) -> Refusal {
     let address = address.ip();
     Refusal::new(
@@ -144,7 +148,8 @@ fn duplicate(server: u64, place: &str, address: SocketAddr) -> Refusal {
     )
 }
 
-/// The process that answers at the address of `from`, and that address. A server of another ensemble does not count.
+/// Returns the run number of the process that responds at the address of `from`, and that address.
+/// A server of another ensemble is ignored.
 pub(super) async fn find(
     peers: &Peers,
     own: u64,
@@ -162,9 +167,9 @@ pub(super) async fn find(
     is_ours.then(|| (found.run, peers.book().addresses(server).join(" or ")))
 }
 
-/// As the leader, finds out whether who asks to be taken in again is the server: the process that answers where this
-/// one would send entries. A trial elsewhere with the ensemble's lines is not, and would take the server's place while
-/// that is down.
+/// Checks, on the leader, that a rejoin request comes from the process at the address to which the
+/// leader would replicate. Otherwise a test instance elsewhere with the ensemble's `server.N` lines
+/// could take the place of a server that is down.
 pub(crate) async fn check_returning(
     peers: &Peers,
     own: u64,
@@ -221,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_that_answers_where_the_server_should_be_is_the_server() {
+    fn process_at_the_configured_address_counts_as_the_server() {
         let runs = Arc::new(PeerProcesses::default());
         let found = |run| Some((run, "zk2:2888".to_owned()));
         let copy = runs.connect(identity(7), from(1), found(8), Instant::now());
@@ -245,9 +250,9 @@ mod tests {
         assert!(!runs.is_known(identity(8)));
     }
 
-    /// A machine that loses its power closes no connections.
+    /// A machine that loses power does not close its connections.
     #[tokio::test(start_paused = true)]
-    async fn where_nobody_answers_the_process_that_is_connected_stays_for_some_seconds() {
+    async fn connected_process_is_replaced_after_a_delay_if_the_lookup_fails() {
         let runs = Arc::new(PeerProcesses::default());
         let _first = runs
             .connect(identity(7), from(1), None, Instant::now())

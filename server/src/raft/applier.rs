@@ -1,8 +1,9 @@
 //! Applies committed entries: the Raft library's state machine.
 //!
-//! It decodes entries, gives each its zxid, and hands them to the [`Replica`] in chunks. One
-//! critical section applies many entries, but not so many that readers notice, and these have the
-//! thread between two. A chunk that takes long is applied in a pause (`system::pause`), so that heartbeats continue.
+//! The applier decodes entries, assigns their zxids, and passes them to the [`Replica`] in chunks.
+//! Each chunk is applied in one critical section, which is kept short enough not to delay readers,
+//! and the task yields between chunks. A slow chunk is applied in a pause (`system::pause`), so
+//! that heartbeats continue.
 
 mod install;
 
@@ -36,24 +37,25 @@ use crate::storage::snapshots::SnapshotStore;
 
 /// Entries applied under one lock, about half a millisecond of work.
 const CHUNK_ENTRIES: usize = 256;
-/// A chunk's commands are in memory together, decoded. A server that catches up has any number of large ones to apply.
+/// The byte limit of a chunk, whose decoded commands are all in memory at the same time. A server
+/// that is catching up may have any number of large commands to apply.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Follows the entries that are applied, in log order.
+/// Observes the applied entries, in log order.
 pub(crate) trait Observer: Send + Sync {
     fn on_command(&self, index: u64, action: &Action);
 
     /// Returns the configuration that clients read from this entry on, or `None` to keep the previous one.
     fn on_membership(&self, membership: &Membership) -> Option<Configuration>;
 
-    /// All entries up to `last` were reported.
+    /// Called once all entries up to `last` have been reported.
     fn on_applied(&self, last: Option<u64>);
 
-    /// The state is replaced by a snapshot up to `last`. It is called under the state's lock.
+    /// Called under the state's lock when a snapshot up to `last` replaces the state.
     fn on_snapshot(&self, state: &State, last: Option<u64>, membership: &Membership);
 }
 
-/// What others follow of the entries that are applied. Clones share it.
+/// The state that the applier shares with other components. Clones refer to the same state.
 #[derive(Clone)]
 pub(crate) struct Shared {
     observer: Arc<dyn Observer>,
@@ -80,7 +82,7 @@ pub(crate) struct Applier {
 /// The entries that an [offered](super::offers) snapshot has covered, until the library has delivered the last of them.
 #[derive(Clone, Copy, Debug)]
 struct Skip {
-    /// The last index that the library knows to be applied, at least.
+    /// A lower bound on the last index that the library considers applied.
     from: u64,
     last: LogId,
 }
@@ -152,7 +154,7 @@ impl Decoded {
 
     /// # Errors
     ///
-    /// The entry holds no command that this release knows.
+    /// Fails if this release cannot decode the entry's command.
     pub(super) fn of(entry: Entry, decoder: &mut CommandDecoder) -> Result<Self, io::Error> {
         let log_id = entry.log_id();
         let mut bytes = 0;
@@ -233,7 +235,7 @@ impl Applier {
         }
     }
 
-    /// Adds the next entry to `chunk`, and applies that when it is full.
+    /// Adds the next entry to `chunk`, and applies the chunk when it is full.
     async fn take(
         &mut self,
         chunk: &mut Chunk,
@@ -277,7 +279,8 @@ impl Applier {
         self.skip.is_some_and(|it| entry.index <= it.last.index)
     }
 
-    /// Notes that the library has reached `entry`, and returns true if the state has it already.
+    /// Records that the library has reached `entry`, and returns true if the state already includes
+    /// it.
     fn skips(&mut self, entry: Option<LogId>) -> io::Result<bool> {
         let (Some(entry), Some(Skip { last, .. })) = (entry, self.skip) else {
             return Ok(false);
@@ -310,7 +313,7 @@ impl Applier {
         self.membership.membership().voter_ids().count() > 1
     }
 
-    /// The present state, to write a snapshot of.
+    /// Returns the current state as the source for a snapshot.
     pub(crate) fn snapshot_source(&self) -> Source {
         Source {
             view: self.replica.view(),
@@ -319,7 +322,7 @@ impl Applier {
         }
     }
 
-    /// Applies entries that nobody waits for.
+    /// Applies entries that are replayed at startup, which have no responders.
     pub(super) fn apply_old(&mut self, entries: Vec<Decoded>) {
         let mut chunk = Chunk::default();
         for entry in entries {
@@ -394,12 +397,12 @@ impl Applier {
         self.after_applying(chunk, count);
     }
 
-    /// Returns the number of entries.
+    /// Notifies the observer and the pending proposals of a chunk. Returns its number of entries.
     fn before_applying(&self, chunk: &Chunk) -> u64 {
         self.shared
             .observer
             .on_applied(self.last_applied.map(|last| last.index));
-        // Nobody waits for commands of an earlier run.
+        // No client waits for commands from an earlier run of this server.
         let is_ours = |origin: &Origin| self.run.proposed(origin.connection);
         let commands = chunk.entries.iter().flat_map(|entry| &entry.command);
         let origins = commands.map(|command| command.origin);
@@ -438,8 +441,8 @@ impl Applier {
 /// Gives the library the newest snapshot on this disk, which `compaction` has written. The library
 /// does not write snapshots itself, as any error would stop it, even a full disk.
 ///
-/// It is none beyond the last entry applied, such as one that has just come from the leader: the library would take that
-/// for installed, and never install it.
+/// Snapshots beyond the last applied entry, such as one just received from the leader, are
+/// excluded: the library would consider such a snapshot installed, and never install it.
 pub(crate) struct NewestSnapshot(SnapshotStore, u64);
 
 impl RaftSnapshotBuilder<TypeConfig> for NewestSnapshot {
@@ -459,7 +462,7 @@ mod tests {
     use super::Chunk;
 
     #[test]
-    fn a_chunk_holds_few_large_commands() {
+    fn chunk_is_full_once_it_reaches_the_byte_limit() {
         let mut chunk = Chunk::default();
         chunk.on_command(600_000);
         assert!(!chunk.is_full());

@@ -1,4 +1,5 @@
-//! Every message can be sent and read back, and no part of one is taken for a whole.
+//! Tests of the wire format: messages round-trip, truncated ones are rejected, and encodings stay
+//! stable.
 
 use std::fmt::Debug;
 use std::io;
@@ -47,7 +48,7 @@ fn body<T: Serialize>(message: &T) -> BytesMut {
     out.split_off(4 + HEAD_BYTES)
 }
 
-/// Reads back what was written, and nothing from fewer bytes.
+/// Checks that a message round-trips and that every truncation of it is rejected.
 fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: &T) {
     let body = body(message);
     assert_eq!(decode::<T>(&body).unwrap(), *message);
@@ -57,8 +58,8 @@ fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: &T) {
 }
 
 #[test]
-fn every_form_of_a_message_survives_the_way_and_no_piece_of_one_is_taken_for_it() {
-    // Messages of one form only are among those whose bytes are checked below.
+fn message_variants_round_trip_and_reject_truncation() {
+    // Messages with only one variant are covered by the byte-level tests below.
     for lane in 1..=5 {
         check(&Hello {
             versions: (1, 300),
@@ -85,7 +86,7 @@ fn every_form_of_a_message_survives_the_way_and_no_piece_of_one_is_taken_for_it(
 }
 
 #[test]
-fn entries_survive_the_way_and_no_piece_of_them_is_taken_for_all() {
+fn append_round_trips_and_rejects_truncation() {
     let append = append();
     let body = body(&append);
     assert_eq!(Append::decode(body.clone()).unwrap(), append);
@@ -95,7 +96,7 @@ fn entries_survive_the_way_and_no_piece_of_them_is_taken_for_all() {
 }
 
 #[test]
-fn forwarded_commands_survive_the_way_and_no_piece_of_them_is_taken_for_all() {
+fn forwarded_commands_round_trip_and_reject_truncation() {
     let commands = ["first", "", "", "another", ""].map(Bytes::from);
     let body = body(&Forward(&commands));
     let decoded = decode_forward(body.clone()).unwrap();
@@ -123,9 +124,10 @@ fn a_payload_costs_its_length_and_a_few_bytes() {
     assert!(body(&append).len() < 10_040);
 }
 
-/// The bytes of version 1 may never change: such a server may run among those of later versions.
+/// The encoding of version 1 must never change, because a version 1 server may share an ensemble
+/// with later versions.
 #[test]
-fn version_1_is_what_it_always_was() {
+fn version_1_frame_encoding_is_stable() {
     let mut out = BytesMut::new();
     let hello = Hello {
         versions: (1, 1),
@@ -165,7 +167,8 @@ fn version_1_is_what_it_always_was() {
     assert_eq!(out, expected[..]);
 }
 
-/// Checks that a message is sent as these bytes, and read from them and from no piece of them.
+/// Checks a message's kind number and exact encoding, that it round-trips, and that truncations are
+/// rejected.
 #[track_caller]
 fn check_bytes<T>(kind: Kind, number: u8, message: &T, expected: &[u8])
 where
@@ -182,7 +185,7 @@ where
 
 /// The expected bytes were written by the first release.
 #[test]
-fn messages_between_servers_have_the_bytes_of_version_1_and_no_piece_is_taken_for_one() {
+fn peer_messages_keep_their_version_1_encoding() {
     let welcome = Welcome {
         version: 1,
         host: CALLER,
@@ -285,9 +288,9 @@ fn messages_between_servers_have_the_bytes_of_version_1_and_no_piece_is_taken_fo
     assert_eq!(out[4 + HEAD_BYTES..], b"\x92\xc4\x03one\xc4\0"[..]);
 }
 
-/// The expected bytes were written by the first release. They have the names of the variants.
+/// The expected bytes were written by the first release. They include the variant names.
 #[test]
-fn requests_on_the_control_lane_have_the_bytes_of_version_1_and_no_piece_is_taken_for_one() {
+fn control_lane_messages_keep_their_version_1_encoding() {
     let reconfig = Reconfig {
         joining: Some("j".to_owned()),
         leaving: Some("l".to_owned()),
@@ -367,11 +370,9 @@ fn requests_on_the_control_lane_have_the_bytes_of_version_1_and_no_piece_is_take
     }
 }
 
-/// These are newer than the first release. They have the names of the fields, so that others can be
-/// added.
-/// Its entries and snapshots have their samples in `state/tests/formats`.
+/// The entry and snapshot formats of version 2 have their samples in `state/tests/formats`.
 #[test]
-fn what_is_new_in_version_2_has_the_bytes_that_it_first_had() {
+fn version_2_messages_keep_their_encoding() {
     check_bytes(Kind::Request, 48, &PeerRequest::KnowsKv, b"\xa7KnowsKv");
     let asked = PeerRequest::KnowExtendedWrites;
     check_bytes(Kind::Request, 48, &asked, b"\xb2KnowExtendedWrites");
@@ -449,7 +450,7 @@ fn the_fields_of_a_status_keep_their_names() {
         \xa9continued\x91\x0c";
     check_bytes(Kind::Status, 10, &status, expected);
 
-    // The time stands behind all that, where older servers pass over it.
+    // `time_ms` is encoded last, where older servers skip it.
     let timed = ServerStatus {
         time_ms: Some(13),
         ..status
@@ -476,7 +477,7 @@ fn frames() -> Vec<u8> {
 
 /// The frames are the same however the network splits the stream.
 #[tokio::test]
-async fn frames_come_out_whole_whatever_pieces_they_arrive_in() {
+async fn frames_are_reassembled_from_pieces_of_any_size() {
     for step in [1, 3, 7, 50, 1000] {
         let (mut sender, receiver) = tokio::io::duplex(64);
         let sending = tokio::spawn(async move {
@@ -497,7 +498,7 @@ async fn frames_come_out_whole_whatever_pieces_they_arrive_in() {
 }
 
 #[tokio::test]
-async fn a_stream_that_ends_within_a_frame_is_an_error_and_between_two_is_not() {
+async fn end_of_stream_is_an_error_only_within_a_frame() {
     let frames = frames();
     // A frame also has a length and two checksums.
     let first = &frames[..frames.len() - body(&append()).len() - HEAD_BYTES - 3 * 4];
@@ -522,7 +523,7 @@ fn wire_error(error: io::Error) -> WireError {
 }
 
 #[tokio::test]
-async fn a_frame_that_cannot_be_is_refused_before_its_bytes_are_there() {
+async fn invalid_frame_is_rejected_from_its_header() {
     let read = async |bytes: &[u8], handshake_done: bool| {
         let mut reader = FrameReader::new(bytes);
         if handshake_done {
@@ -550,7 +551,7 @@ async fn a_frame_that_cannot_be_is_refused_before_its_bytes_are_there() {
 }
 
 #[tokio::test]
-async fn a_stranger_is_told_from_a_peer_by_the_first_bytes() {
+async fn first_frame_requires_the_protocol_magic() {
     let mut reader = FrameReader::new(&b"GET / HTTP/1.1\r\n\r\n"[..]);
     let error = wire_error(read_first_frame(&mut reader).await.unwrap_err());
     assert!(matches!(error, WireError::Magic));
@@ -566,7 +567,7 @@ async fn a_stranger_is_told_from_a_peer_by_the_first_bytes() {
 
 /// A failed response must not leave half a frame before the next one.
 #[tokio::test]
-async fn a_frame_that_does_not_encode_leaves_nothing_behind() {
+async fn failed_encoding_leaves_the_buffer_unchanged() {
     struct Broken;
     impl Serialize for Broken {
         fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -583,7 +584,7 @@ async fn a_frame_that_does_not_encode_leaves_nothing_behind() {
 }
 
 proptest! {
-    /// Any bytes from a peer give a message or an error.
+    /// Decoding arbitrary bytes from a peer returns a message or an error, and never panics.
     #[test]
     fn any_bytes_are_a_message_or_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = decode::<Hello>(&bytes);
