@@ -1,13 +1,14 @@
 //! Takes snapshots when they are [due](Progress), and deletes the log that they replace.
 //!
-//! The log is cut once a routine snapshot has been read back, and only up to the oldest snapshot that is kept: if the
-//! newest one turns out to be damaged, an older one and the log still give the same state. With
-//! only one snapshot nothing is cut, so that a server that is one entry behind gets that entry and
-//! not a whole snapshot, which would cost its clients their connections. The log after a snapshot in transit stays too.
-//! A nearly full disk overrides all of that.
+//! The log is purged only after a routine snapshot has been read back, and only up to the oldest
+//! retained snapshot: if the newest one turns out to be damaged, an older one plus the log yields
+//! the same state. With only one snapshot nothing is purged, so that a server that is one entry
+//! behind receives that entry instead of a whole snapshot, which would disconnect its clients. The
+//! log after a snapshot in transit is also retained. A nearly full disk overrides all these rules.
 //!
-//! An extra snapshot deletes nothing, and is deleted itself with the next one of this run. It follows large deletes, which must not shorten
-//! the history from which they can be undone.
+//! An extra snapshot is taken after large deletes. It purges nothing, so that the history from
+//! which those deletes can be undone is not shortened. The next snapshot of the same server run
+//! deletes it.
 
 mod progress;
 
@@ -47,20 +48,20 @@ use crate::system::tasks;
 pub struct CompactionRules {
     pub entries_max: u64,
     pub log_bytes_max: u64,
-    /// A snapshot is also due after so long, if anything was applied.
+    /// A snapshot is also due after this interval, if anything was applied.
     pub interval: Option<Duration>,
-    /// `None` keeps all of them, and all of the log.
+    /// The number of snapshots to retain. `None` retains all snapshots and the whole log.
     pub kept: Option<usize>,
-    /// One is taken when the server stops, so that an earlier release finds no entry to apply.
+    /// Whether to take a snapshot at shutdown, so that an earlier release finds no entry to apply.
     pub at_stop: bool,
 }
 
-/// About the size of a snapshot of `state`.
+/// Estimates the size of a snapshot of `state`.
 fn snapshot_bytes(state: &State) -> u64 {
     state.approximate_data_size() + state.kv().map_or(0, Store::bytes)
 }
 
-/// Takes snapshots and cuts the log.
+/// Takes snapshots and purges the log.
 pub(crate) struct Compaction {
     pub(super) raft: Raft,
     pub(super) log: Arc<Log>,
@@ -69,13 +70,14 @@ pub(crate) struct Compaction {
     pub(super) progress: Arc<Progress>,
     pub(super) snapshots: SnapshotStore,
     pub(super) holds: Arc<LogHolds>,
-    /// The last entry that the library was told to purge. It postpones that while a follower reads earlier ones.
+    /// The last index that the library was asked to purge. The library postpones a purge while
+    /// earlier entries are being read for a follower.
     pub(super) purge_requested: AtomicU64,
     rules: CompactionRules,
     pub(super) metrics: Arc<Metrics>,
-    /// Differs between servers, and between their runs.
+    /// Seeds the snapshot schedule. Differs between servers and between restarts.
     seed: u64,
-    /// Why the server has to stop, if it does.
+    /// Set to the reason if a failure requires the server to stop.
     failed: watch::Sender<Option<String>>,
 }
 
@@ -98,7 +100,8 @@ enum CompactError {
 }
 
 impl Compaction {
-    /// Has a task take snapshots when they are due. What is returned says why the server has to stop, if it does.
+    /// Spawns the task that takes snapshots when they are due. The returned receiver reports a
+    /// failure that requires the server to stop.
     pub(crate) fn start(
         raft: &Raft,
         service: watch::Receiver<Option<OutOfService>>,
@@ -143,8 +146,9 @@ impl Compaction {
 
     /// Sets the thresholds for the next routine snapshot, and returns the time at which it is due.
     ///
-    /// A member of an ensemble draws them between half and all of the configured values, as ZooKeeper does. Otherwise all
-    /// servers would spend memory and disk bandwidth on their snapshots at the same time.
+    /// A member of an ensemble picks them at random between 50% and 100% of the configured values,
+    /// as ZooKeeper does. Otherwise all servers would spend memory and disk bandwidth on their
+    /// snapshots at the same time.
     fn schedule(&self, random: &mut SmallRng) -> Option<Instant> {
         let percent = match self.raft.view().members().nodes().count() {
             1 => 100,
@@ -157,7 +161,7 @@ impl Compaction {
 
     async fn take_snapshots(&self, stop: &CancellationToken) {
         let state_bytes = || self.replica.inspect(snapshot_bytes);
-        // Who has asked for no bound in bytes wants no snapshots by them.
+        // Without a byte limit, the log's size must not trigger snapshots during a lull either.
         let minds_bytes = self.rules.log_bytes_max < u64::MAX;
         let mut random = SmallRng::seed_from_u64(self.seed);
         let (mut deadline, mut extra) = (self.schedule(&mut random), None);
@@ -170,7 +174,7 @@ impl Compaction {
                     deadline = self.schedule(&mut random);
                     self.progress.has_begun().then_some(Kind::Routine)
                 }
-                // Cutting the log may be all that it takes.
+                // Purging the log may free enough space.
                 () = self.until_disk_full() => {
                     (self.rules.kept.is_some() && self.progress.has_begun()).then_some(Kind::Routine)
                 }
@@ -232,7 +236,8 @@ impl Compaction {
         }
     }
 
-    /// Takes an extra snapshot, unless the log may need its disk space: then it stays due. `extra` is the index of the previous one.
+    /// Takes an extra snapshot, unless the log may need the disk space, in which case the snapshot
+    /// stays due. `extra` is the index of the previous extra snapshot.
     async fn take_extra(&self, extra: &mut Option<u64>) -> Result<(), CompactError> {
         if self.free_bytes().await / 2 < self.replica.inspect(disk_pressure::snapshot_bytes_max) {
             return Ok(());
@@ -240,7 +245,8 @@ impl Compaction {
         let newest = self.snapshots.newest_verified().ok().flatten();
         let newest = newest.and_then(|it| Some(it.info().last?.index));
         match self.write(extra).await {
-            // Otherwise it has the name of an earlier snapshot, which may be a routine one.
+            // Without a higher index it has the name of an earlier snapshot, which may be a routine
+            // one.
             Ok(Some(covered)) if Some(covered.index) > newest => *extra = Some(covered.index),
             Ok(_) => {}
             Err(CompactError::Write(error @ WriteError::Later(_))) => {
@@ -253,7 +259,7 @@ impl Compaction {
 
     /// Writes a snapshot, and deletes the `extra` one before it. Returns its last entry, or `None` if there is nothing to write.
     async fn write(&self, extra: &mut Option<u64>) -> Result<Option<LogId>, CompactError> {
-        // A snapshot of a wrong state would replace a right one.
+        // A snapshot of a diverged state would replace a correct snapshot.
         if *self.service.borrow() == Some(OutOfService::Differs) {
             return Ok(None);
         }
@@ -262,7 +268,8 @@ impl Compaction {
             .with_state_machine(|applier: &mut Applier| {
                 let source = (!applier.is_ahead()).then(|| applier.snapshot_source());
                 applier.shared.progress.forget_peak();
-                // Not earlier: the applier may be waiting for the end of this receiver.
+                // Do not subscribe earlier: the applier may be waiting for this receiver to be
+                // dropped.
                 let writing = applier.shared.progress.writing.subscribe();
                 Box::pin(async move { (source, writing) })
             })
@@ -281,7 +288,7 @@ impl Compaction {
         self.metrics.snapshot_times.record_span(started.elapsed());
         if let Some(index) = extra.take_if(|index| covered.is_some_and(|it| it.index > *index)) {
             let store = self.snapshots.clone();
-            // If this fails, it is deleted in its turn like a routine snapshot.
+            // If this fails, retention deletes the file later like a routine snapshot.
             tasks::blocking(move || store.remove_at(index)).await.ok();
         }
         Ok(covered)
@@ -295,7 +302,7 @@ impl Compaction {
         };
         // An extra snapshot of the same entry has now become a routine one.
         *extra = None;
-        // The Raft library only cuts what it knows to be in a snapshot.
+        // The Raft library purges only entries that it knows to be in a snapshot.
         let mut known = self.raft.watch_snapshot_progress();
         self.raft.trigger().snapshot().await?;
         known
@@ -315,7 +322,7 @@ impl Compaction {
         });
         let purged = purged.await;
         let oldest = match purged.map_err(|_| CompactError::Stopping)? {
-            // The next one makes up for it.
+            // The next compaction retries the purge.
             Err(error) if error.is_out_of_descriptors() => None,
             purged => purged?,
         };

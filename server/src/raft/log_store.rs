@@ -1,9 +1,10 @@
 //! The Raft library's access to the log: [`RaftLogStorage`] and [`RaftLogReader`] for [`Log`].
 //!
-//! It translates entries, and refuses to truncate committed ones or to lower the term. The log knows what is durable when, and in which
-//! order. An append returns once its entries can be read, and the Raft library is notified when they are
-//! durable. Only a vote is waited for. Truncations, purges and commit marks are queued in the same
-//! order. Entries in memory are read directly, others on a blocking thread.
+//! This module translates entries, and refuses to truncate committed entries or to lower the term.
+//! The log itself tracks durability and write order. An append returns once its entries are
+//! readable, and the Raft library is notified when they are durable. Only saving a vote waits for
+//! the disk. Truncations, purges and commit marks are queued in the same order. Entries in memory
+//! are read directly, and others on a blocking thread.
 
 pub(super) mod streaming;
 
@@ -42,9 +43,9 @@ const KIND_MEMBERSHIP: u8 = 2;
 #[derive(Debug)]
 pub struct LogStore {
     log: Arc<Log>,
-    /// Where this clone reads for a follower, if it does.
+    /// This clone's read position, if it replicates to a follower.
     reader: Option<Reader>,
-    /// What the library is told is committed, if that is less than the log knows.
+    /// The commit position reported to the library, if it is earlier than the one in the log.
     shown_commit: Option<Option<LogId>>,
     /// See [`LogStore::set_omits_commands`].
     omits_commands: Arc<AtomicBool>,
@@ -90,7 +91,7 @@ impl LogStore {
         self.omits_commands.store(omits, SeqCst);
     }
 
-    /// The log itself.
+    /// Returns the underlying log.
     pub fn log(&self) -> &Arc<Log> {
         &self.log
     }
@@ -136,8 +137,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 "the term would go back from {from} to {to}: {ADVICE}"
             )));
         }
-        // Raft needs only the term and the candidate on disk. The library does nothing else while it waits here, so it does
-        // not wait for the news that this candidate has won, which reaches the disk before any of its entries.
+        // Raft needs only the term and the candidate on disk, and the library is blocked while this
+        // call waits. So do not wait for an update that only records that the candidate has won.
+        // That update reaches the disk before any of the new leader's entries.
         let only_won = self.log.state().vote.is_some_and(|saved| {
             (saved.term, saved.server) == (vote.term, vote.server) && vote.committed
         });
@@ -242,7 +244,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
             None => self.reader = Some(Reader::new(Arc::clone(&self.log), start)),
         }
         let entries = read(self.log.find(start, end, REPLICATION_BYTES_MAX)).await?;
-        // The Raft library takes the first one for `start`, also if that was purged meanwhile.
+        // The Raft library assumes that the first entry has index `start`, even if that entry has
+        // been purged since.
         let begins_there = entries
             .first()
             .is_some_and(|first| first.log_id.index == start);
@@ -267,8 +270,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RangeInclusive<LogId>,
     ) -> Result<Vec<LogId>, io::Error> {
-        // The last id of each term in the range, as openraft's default implementation and test
-        // suite have it. The trait's description says the first.
+        // Return the last id of each term in the range, as openraft's default implementation and
+        // test suite do, although the trait's documentation says the first.
         let (first, last) = range.into_inner();
         let ends = self.log.term_ends().into_iter().map(to_log_id);
         let mut ids: Vec<LogId> = ends

@@ -1,10 +1,12 @@
 //! The Raft library's network: sends its requests over the lanes of the peer port.
 //!
-//! An unreachable server is an error and never an answer, as a made-up vote would count. The library
-//! pauses after `Unreachable` and not after `NetworkError`, so the first is used if nothing was
-//! sent. Entries and heartbeats have separate lanes, which the clients of each term borrow.
+//! An unreachable server always yields an error, never a synthesized response, because a fabricated
+//! vote would count. The library backs off after `Unreachable` but not after `NetworkError`, so
+//! `Unreachable` is used if nothing was sent. Entries and heartbeats have separate lanes, which
+//! each term's clients borrow.
 //!
-//! Every request goes only to the data directory that the `Electorate` expects, so no other's response is counted.
+//! Every request goes only to the data directory that the `Electorate` expects, so responses from
+//! any other are never counted.
 
 use std::future::Future;
 use std::io;
@@ -59,7 +61,7 @@ pub(crate) trait Electorate: HostCheck {
 #[error("this server cannot read the end of its log yet")]
 pub(crate) struct Unreadable;
 
-/// Makes the library's clients.
+/// The factory for the Raft library's peer clients.
 #[derive(Clone, Debug)]
 pub struct Network {
     peers: Peers,
@@ -102,7 +104,7 @@ impl Network {
         }
     }
 
-    /// Sends a snapshot that the library has not asked for.
+    /// Sends a snapshot that the library has not requested.
     pub(crate) async fn send(
         &self,
         server: u64,
@@ -155,7 +157,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// One of the library's clients to one server.
+/// A client through which the Raft library sends requests to one peer.
 #[derive(Debug)]
 pub struct PeerClient {
     peers: Peers,
@@ -204,7 +206,8 @@ impl PeerClient {
         Ok(translate::vote_response(voted))
     }
 
-    /// Checks a file that a follower has refused. Otherwise damage on this disk would be sent until the next snapshot is due.
+    /// Verifies a snapshot file that a follower has rejected. Otherwise a file that is damaged on
+    /// this disk would be resent until the next snapshot is due.
     async fn look_for_damage(&self, file: SnapshotData) {
         let checked = crate::system::tasks::blocking(move || check_blocks(&file));
         if let Ok(Err(error)) = checked.await {

@@ -1,9 +1,10 @@
-//! A leader that hears no majority falls silent for a while, so that the others elect another.
+//! Silences a leader that gets no responses from a quorum, so that its peers elect a new leader.
 //!
-//! They may hear it although it does not hear them, and as long as they do, none of them stands for election. The Raft
-//! library can see to that as well, but goes by the clock: a leader that had stood still for longer than its lease
-//! was silent as soon as it went on, and so was replaced for no reason. Here only those heartbeats count for which it
-//! could have heard an answer.
+//! In an asymmetric partition, followers may still receive the leader's heartbeats, and then none
+//! of them stands for election. The Raft library has a similar check, but bases it on elapsed time:
+//! a leader that had stalled for longer than its lease fell silent as soon as it resumed, and was
+//! replaced needlessly. This module counts only heartbeats to which the leader could have received
+//! a response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -36,11 +37,11 @@ impl Silenced {
         self.0.load(Relaxed) > 0
     }
 
-    /// Asked before anything is sent to `server`.
+    /// Checks whether a message may be sent to `server`. Call it before every send.
     ///
     /// # Errors
     ///
-    /// It must not be sent.
+    /// Fails while this leader is silenced.
     pub(super) fn check(&self, server: u64) -> Result<(), PeerError> {
         match self.is_silent() {
             false => Ok(()),
@@ -52,7 +53,7 @@ impl Silenced {
     }
 }
 
-/// Watches over the contact to a majority while this server leads.
+/// Monitors contact with a quorum while this server leads.
 pub(crate) struct QuorumLoss {
     pub(crate) raft: Raft,
     pub(crate) heartbeat: Duration,
@@ -76,7 +77,8 @@ impl QuorumLoss {
                 }
                 continue;
             }
-            // Answers to entries count as well: where packets are lost, one connection stalls while the other goes on.
+            // Responses to entries count too: under packet loss, one connection can stall while the
+            // other continues.
             let answered = self.raft.acknowledged_at();
             // A new leader first has to connect.
             let is_due = answered.is_some() || !self.election_pause.is_paused();

@@ -1,8 +1,9 @@
-//! Applies at start what the log has as committed.
+//! Replays the committed log entries at startup.
 //!
-//! The Raft library would do it as well, in small steps on one thread, which takes longer than all the rest
-//! of a start. Here one thread reads and decodes what another one applies next. The library finds nothing left to
-//! apply; what may or may not be committed at the end of the log is for it to say.
+//! The Raft library would replay them in small steps on one thread, which takes longer than the
+//! rest of startup. Here one thread reads and decodes the next batch while another applies the
+//! current one. The library then has nothing left to apply, and only decides whether the log's
+//! uncertain tail is committed.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::replica::defragmentation::Defragmenter;
 use crate::storage::log::{Log, Selection};
 use crate::system::tasks;
 
-/// Bytes of log to read at a time: two such pieces are in memory, decoded.
+/// Bytes of log to read per batch. Two decoded batches are in memory at a time.
 const PIECE: usize = 1 << 20;
 
 /// Applies the entries after the last one that `applier` has, up to the last one that is known to be committed.
@@ -30,7 +31,7 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
     let mut next = applier.last_applied.map_or(0, |last| last.index + 1);
     let end = state.committed.map_or(0, |committed| committed.index + 1);
     if state.purged.is_some_and(|purged| purged.index >= next) {
-        // They are missing, which the Raft library reports.
+        // The entries to replay have been purged. The Raft library reports that error.
         return Ok(());
     }
     let read_from = |next: u64| (next < end).then(|| read(log.find(next, end, PIECE)));
@@ -71,7 +72,7 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
     Ok(())
 }
 
-/// Begins to read and decode, on another thread.
+/// Starts reading and decoding entries on a blocking thread.
 fn read(selection: Selection) -> JoinHandle<io::Result<io::Result<Vec<Decoded>>>> {
     tasks::spawn(tasks::blocking(move || {
         let entries = selection.read()?;

@@ -1,11 +1,12 @@
-//! Entries on their way to one follower: a request is sent before earlier ones are answered.
+//! Pipelined replication to one follower: requests are sent before earlier ones are acknowledged.
 //!
-//! So a follower learns of a commit while its own disk still syncs, and a distant one gets more than
-//! one batch in each round trip. Where answers come fast, batches stay large: two requests are under
-//! way at once, and another only after a pause.
+//! A follower therefore learns of a commit while its disk is still syncing, and a distant follower
+//! receives more than one batch per round trip. To keep batches large when responses are fast, only
+//! two requests are sent without delay; each further concurrent request waits for a short pause.
 //!
-//! The Raft library tells of each commit in a request of its own. Where the next entries are about to
-//! come, and no write of the follower's clients waits for it, the commit goes with them instead.
+//! The Raft library announces each commit in a separate request. If more entries are expected soon,
+//! and no write from the follower's clients is waiting for the commit, it is piggybacked on those
+//! entries instead.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,30 +30,34 @@ use super::types::{LogId, TypeConfig};
 use crate::peers::wire::{Appended, Kind};
 use crate::peers::{PeerError, RpcLane, ServiceError};
 
-/// So many requests need not wait for a pause. With more, each would carry a single write.
+/// The number of requests that may be in flight without a pause between them. With more, each would
+/// carry a single write.
 const AT_ONCE: usize = 2;
-/// Requests under way at any time.
+/// The limit on requests in flight.
 const REQUESTS_MAX: usize = 64;
-/// Bytes of entries under way at any time, but for the last request.
+/// The limit on entry bytes in flight. The last request may exceed it.
 const BYTES_MAX: usize = 16 << 20;
-/// How long a follower may take to store entries that have arrived. The Raft library purges no entry that is in flight, so a
-/// hung disk must not be waited for. After a timeout, the follower acknowledges what it has stored without another sync.
+/// How long a follower may take to store entries that it has received. The wait must be bounded,
+/// because the Raft library cannot purge entries that are in flight to a hung disk. After a
+/// timeout, the follower acknowledges what it has stored without another sync.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least time between concurrent requests with entries, beyond [`AT_ONCE`].
+/// The minimum interval between concurrent requests with entries, beyond [`AT_ONCE`].
 const APPEND_PAUSE: Duration = Duration::from_millis(2);
-/// How long a commit waits for entries that take it to a follower.
+/// How long a commit notification waits for entries to piggyback on.
 const COMMIT_WAIT: Duration = Duration::from_millis(1);
 /// A follower that has forwarded a write within this time is notified of commits immediately.
 const FORWARDING: Duration = Duration::from_millis(100);
-/// The slowest link on which a request reaches a follower without progress reports before its timeout.
+/// The lowest bandwidth at which a request reaches a follower before its timeout without progress
+/// reports.
 const BYTES_PER_SECOND_MIN: usize = 32 << 10;
-/// Entries are expected once they have followed so many commits in a row. So fewer than one commit in a hundred
-/// waits in vain, whatever clients do.
+/// Commits wait for entries only after entries have closely followed this many commits in a row.
+/// Under any workload, fewer than 1% of commits therefore wait in vain.
 const STREAK: u32 = 128;
-/// After so many more, one pause is taken for a hiccup of the machine.
+/// At this streak length, a single gap counts as a scheduling hiccup and only lowers the streak to
+/// `STREAK`.
 const STREAK_MAX: u32 = STREAK + 16;
 
-/// When each follower has last forwarded a write to this server. Clones share it.
+/// When each follower last forwarded a write to this server. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Forwarders(Arc<Mutex<BTreeMap<u64, Instant>>>);
 
@@ -98,7 +103,7 @@ fn replaced(server: u64) -> PeerError {
 #[derive(Debug, Default)]
 struct Pace {
     streak: u32,
-    /// The first commit since the last entries.
+    /// When the first commit since the last entries occurred.
     commit_at: Option<Instant>,
 }
 
@@ -113,18 +118,18 @@ impl Pace {
         }
     }
 
-    /// Until when to wait for entries, if at all.
+    /// Records a commit, and returns the deadline until which it should wait for entries, if any.
     fn on_commit(&mut self, now: Instant) -> Option<Instant> {
         let until = *self.commit_at.get_or_insert(now) + COMMIT_WAIT;
         (self.streak >= STREAK && now < until).then_some(until)
     }
 }
 
-/// What the Raft library is told of a request.
+/// The result of one request, as reported to the Raft library.
 pub(super) type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Sends the requests, and returns the answers in the same order. They end with the requests, or
-/// after an answer that asks for others.
+/// Sends the requests, and returns their responses in order. The stream ends when the requests do,
+/// or after an error or a response that does not accept all entries.
 pub(super) fn answers<'s, S>(
     lane: &'s mut RpcLane,
     search: &'s LogSearch,
@@ -176,17 +181,17 @@ struct Replication<'s, S> {
     requests: Requests<S>,
     unanswered: VecDeque<Sent>,
     unanswered_bytes: usize,
-    /// When a request may join those under way.
+    /// The earliest time to send another request while `AT_ONCE` or more are in flight.
     next_at: Instant,
 }
 
-/// The Raft library's requests, without the commits that entries have brought along.
+/// The Raft library's requests, without the commit notifications that were piggybacked on entries.
 struct Requests<S> {
     stream: stream::Fuse<S>,
     forwarders: Forwarders,
     server: u64,
     pace: Pace,
-    /// A request without entries, and until when it waits for one with them.
+    /// A held-back request without entries, and the deadline for entries to replace it.
     commit: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
 }
 
@@ -198,7 +203,8 @@ where
         self.stream.is_done()
     }
 
-    /// A request that is left out needs no answer: the next one says all that it has said. Cancel safe.
+    /// Returns the next request to send. A skipped request needs no response, because the next one
+    /// supersedes it. Cancel safe.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         loop {
             let next = match &self.commit {
@@ -224,7 +230,7 @@ where
     }
 }
 
-/// A request that has not been answered.
+/// A request that awaits its response.
 struct Sent {
     call: u64,
     /// The leader's term.
@@ -288,7 +294,8 @@ where
                 }
                 answered = self.lane.response(Kind::Appended, STORE_TIMEOUT + transfer) => {
                     let (call, appended) = answered?;
-                    // Earlier ones were given up when the Raft library asked for something else.
+                    // Skip responses to earlier calls, which were abandoned when the Raft library
+                    // started a new stream.
                     if call >= oldest.call && let Some(sent) = self.unanswered.pop_front() {
                         self.unanswered_bytes -= sent.bytes;
                         if sent.last != sent.previous {
@@ -309,7 +316,7 @@ where
         }
     }
 
-    /// `previous` is the entry that preceded the library's own request.
+    /// Queues a request. `previous` is the `prev_log_id` of the library's original request.
     async fn send(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -360,7 +367,7 @@ mod tests {
     }
 
     impl Leader {
-        /// One whose entries have followed so many commits closely.
+        /// Returns a leader whose last `commits` commits were each closely followed by entries.
         fn after(commits: u32) -> Self {
             let (asks, mut asked) = mpsc::unbounded_channel();
             let stream = stream::poll_fn(move |context| asked.poll_recv(context));
@@ -379,7 +386,8 @@ mod tests {
             leader
         }
 
-        /// Whether a request with so many entries is the next one, and does not wait.
+        /// Submits a request with `entries` entries, and returns true if it is sent next and
+        /// without delay.
         fn sends_at_once(&mut self, entries: usize) -> bool {
             let log_id = to_log_id(EntryId { term: 1, index: 1 });
             let payload = EntryPayload::Blank;
@@ -397,7 +405,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_commit_goes_with_the_next_entries_where_these_have_kept_coming() {
+    async fn commit_is_piggybacked_on_entries_after_a_streak() {
         assert!(Leader::after(STREAK - 1).sends_at_once(0));
         let mut leader = Leader::after(STREAK);
         assert!(!leader.sends_at_once(0));
@@ -410,7 +418,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_commit_that_no_entries_follow_is_sent_by_itself_and_the_next_does_not_wait() {
+    async fn commit_without_entries_is_sent_after_the_wait_and_resets_the_streak() {
         let mut leader = Leader::after(STREAK);
         let begun = Instant::now();
         assert!(!leader.sends_at_once(0));
@@ -429,7 +437,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_whose_clients_write_hears_of_commits_at_once() {
+    async fn follower_that_forwards_writes_is_notified_of_commits_immediately() {
         let mut leader = Leader::after(STREAK);
         leader.requests.forwarders.on_write(FOLLOWER + 1);
         assert!(!leader.sends_at_once(0) && leader.sends_at_once(1));

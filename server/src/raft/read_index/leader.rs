@@ -1,9 +1,9 @@
 //! The leader's side of a read index, which also keeps sessions alive.
 //!
-//! A ping is acknowledged only when it counts: the leader has noted it, a majority has confirmed
-//! the leader, and no earlier decision to expire the session is in the log or on its way there. So
-//! a client can rely on its session for the whole timeout from the moment at which it sent the
-//! ping.
+//! A ping is acknowledged only once it is effective: the leader has recorded it, a quorum has
+//! confirmed the leader, and no earlier decision to expire the session is in the log or being
+//! proposed. A client can therefore rely on its session for the whole timeout from the moment it
+//! sent the ping.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use crate::system::clock::Clock;
 /// A confirmed read index.
 #[derive(Debug)]
 pub(crate) struct ReadIndex {
-    /// At least everything that was committed when the request arrived.
+    /// Covers at least everything that was committed when the request arrived.
     pub(crate) index: u64,
-    /// Active sessions that may have been too late: their expiry is proposed or applied. Their
-    /// waiters ask again, until it is known whether the session has ended.
+    /// Sessions whose touch may have come too late, because their expiry is already proposed or
+    /// applied. Their waiters retry until it is known whether the session has expired.
     pub(crate) expiring: BTreeSet<SessionId>,
 }
 
@@ -41,16 +41,16 @@ pub(crate) struct ReadIndexLeader {
 }
 
 impl ReadIndexLeader {
-    /// Has a majority confirm that this server leads, and with it the touches of these sessions,
-    /// which have been noted. `None` if the server does not lead or no majority answers.
+    /// Confirms this server's leadership with a quorum, and with it the already recorded touches of
+    /// the `touched` sessions. Returns `None` if this server does not lead or no quorum responds.
     pub(crate) async fn confirm(&self, touched: &[SessionId]) -> Option<ReadIndex> {
         let before = self.raft.leadership();
         if !matches!(before, Leadership::Mine { .. }) {
             return None;
         }
         let index = confirm_leadership(&self.raft, &self.contact).await?;
-        // If an earlier leader decided on an expiry, its entry comes before this index and is
-        // applied now. The tracker knows those of this term.
+        // An expiry that an earlier leader decided precedes this index, so it is applied after this
+        // wait. The session tracker knows the expiries of the current term.
         let applied = self.replica.reach(self.zxids.zxid(index));
         if !is_applied(&self.raft, before, applied).await {
             return None;
