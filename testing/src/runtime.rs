@@ -1,7 +1,8 @@
-//! A thread with a runtime of its own: one for each server, and one for all else of an ensemble.
+//! A thread with its own tokio runtime. Each server has one, and the rest of an ensemble shares
+//! one.
 //!
-//! The runtime of a test may be blocked, have one thread, a clock that jumps, or be none of
-//! tokio's: nothing here depends on it. Work that a test awaits runs here, with its time limits.
+//! A test's runtime may be blocked, single-threaded, on a paused clock or not tokio at all, so
+//! nothing here depends on it. Work that a test awaits runs on this thread, as do its timeouts.
 
 use std::io;
 use std::panic::resume_unwind;
@@ -14,20 +15,20 @@ use tokio::time::timeout;
 
 use crate::Error;
 
-/// The time for work that the end of a runtime cannot interrupt: a read or write of a file.
+/// How long shutdown waits for work that it cannot interrupt, such as file I/O.
 const LAST_WORK: Duration = Duration::from_secs(10);
 
-/// The thread. Ends when it is dropped, and all that runs there with it.
+/// A runtime thread. Dropping it stops the thread and all of its tasks.
 #[derive(Debug)]
 pub(crate) struct RuntimeThread {
     handle: Handle,
-    /// Its end ends the thread.
+    /// Dropping this sender stops the thread.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl RuntimeThread {
-    /// A thread that ends with `life`, if it is not told to before.
+    /// Starts a thread that runs until `life` completes or the thread is stopped.
     pub(crate) fn start(
         name: String,
         life: impl Future<Output = ()> + Send + 'static,
@@ -41,7 +42,7 @@ impl RuntimeThread {
             runtime.block_on(async {
                 tokio::select! {
                     biased;
-                    // The other side only ever drops its end.
+                    // The sender never sends; it is only dropped.
                     _ = stopped => {}
                     () = life => {}
                 }
@@ -55,21 +56,22 @@ impl RuntimeThread {
         })
     }
 
-    /// `patience` is how long anything may take.
+    /// Returns a handle that uses `patience` as the timeout of each operation.
     pub(crate) fn handle(&self, patience: Duration) -> RuntimeHandle {
         let handle = self.handle.clone();
         RuntimeHandle { handle, patience }
     }
 
-    /// Tells it to end where it stands.
+    /// Signals the thread to stop without finishing its tasks.
     pub(crate) fn stop(&mut self) {
         self.stop = None;
     }
 
-    /// Blocks until it has ended.
+    /// Blocks until the thread has exited.
     pub(crate) fn join(&mut self) {
         if let Some(thread) = self.thread.take() {
-            // A panic has been printed, and was handed on by `run` or shows as a server that is down.
+            // A panic was already printed, and was propagated by `run` or shows up as a server that
+            // is down.
             let _ = thread.join();
         }
     }
@@ -82,7 +84,7 @@ impl Drop for RuntimeThread {
     }
 }
 
-/// A handle to spawn work. Work goes on until the [`RuntimeThread`] is dropped.
+/// A handle for spawning tasks, which run until the [`RuntimeThread`] is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct RuntimeHandle {
     handle: Handle,
@@ -94,8 +96,8 @@ impl RuntimeHandle {
         self.handle.spawn(work);
     }
 
-    /// Does `work`, which is abandoned when it takes too long; `what` says what was waited for. The
-    /// work goes on when the caller stops waiting.
+    /// Runs `work` and cancels it on timeout; `what` describes it in the error. The work continues
+    /// if the caller stops waiting.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         what: String,
@@ -111,7 +113,7 @@ impl RuntimeHandle {
         {
             Ok(Ok(done)) => done,
             Err(Ok(panic)) => resume_unwind(panic),
-            // Too late, or the thread is gone while somebody still waits.
+            // The work timed out, or the thread exited while the caller was waiting.
             Ok(Err(_)) | Err(Err(_)) => Err(Error::Late { what, patience }),
         }
     }

@@ -1,6 +1,6 @@
-//! The conversation on one connection: frames, and which reply belongs to which request.
+//! Protocol state of one proxied connection: splits frames and matches replies to requests.
 //!
-//! Requests and replies pass through here in turn; sockets and time are the connection's business.
+//! Sockets and timing are handled by the connection, not here.
 
 use std::collections::VecDeque;
 
@@ -11,21 +11,21 @@ use quorate_protocol::{ErrorCode, OpCode, ReplyHeader, RequestHeader, SessionId,
 
 use super::faults::{Action, Armed, Corruption, Faults, Kind};
 
-/// No request or reply of a sane test is longer; what announces more is not of the protocol. The
-/// four-letter words announce more than 1.6 GB.
+/// The largest frame that a test is expected to send. A longer length prefix means that the traffic
+/// is not the ZooKeeper protocol: four-letter words decode as more than 1.6 GB.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// One connection's conversation.
+/// The protocol state of one connection.
 #[derive(Debug)]
 pub(super) struct Conversation {
     codec: FrameCodec,
-    /// Not ZooKeeper's protocol: passed on as it is, both ways.
+    /// The traffic is not the ZooKeeper protocol and is forwarded unchanged in both directions.
     is_raw: bool,
     has_asked: bool,
     has_answered: bool,
-    /// The session that the answer to the handshake granted.
+    /// The session granted by the handshake response.
     session: Option<SessionId>,
-    /// Requests that were passed on and not answered, in their order.
+    /// Forwarded requests that have no reply yet, in order.
     open: VecDeque<Open>,
 }
 
@@ -50,18 +50,18 @@ impl Default for Conversation {
 }
 
 impl Conversation {
-    /// The session that is served on this connection, once the client is told of it.
+    /// Returns the connection's session, once the handshake response has been forwarded.
     pub(super) fn session(&self) -> Option<SessionId> {
         self.session
     }
 
-    /// How many requests that were passed on have no answer yet.
+    /// Returns the number of forwarded requests that have no reply yet.
     pub(super) fn open_count(&self) -> usize {
         self.open.len()
     }
 
-    /// Moves from `input` to `output` what may be passed on to the server. Returns the fault that is to cut
-    /// the connection, as soon as all that was passed on is answered.
+    /// Moves the requests that may be forwarded to the server from `input` to `output`. Returns a
+    /// fault if the connection must be cut once all forwarded requests have their replies.
     pub(super) fn requests(
         &mut self,
         input: &mut BytesMut,
@@ -73,12 +73,12 @@ impl Conversation {
                 match jute::decode_next::<RequestHeader>(&mut &frame[..]) {
                     Ok(header) => {
                         let op = OpCode::from_code(header.op);
-                        // Pings are answered under a number of their own, whatever they had.
+                        // Ping replies use a fixed xid, regardless of the request's xid.
                         let is_ping = op == Some(OpCode::Ping);
                         let xid = if is_ping { Xid::PING } else { header.xid };
                         (Some(xid), Kind::Request(op))
                     }
-                    // The server closes the connection for this.
+                    // The server closes the connection on a malformed header.
                     Err(_) => {
                         pass_on(output, &frame);
                         continue;
@@ -106,8 +106,8 @@ impl Conversation {
         None
     }
 
-    /// Moves from `input` to `output` what may be passed on to the client. Returns the fault that is to cut
-    /// the connection.
+    /// Moves the replies that may be forwarded to the client from `input` to `output`. Returns a
+    /// fault if the connection must be cut.
     pub(super) fn replies(&mut self, input: &mut BytesMut, output: &mut BytesMut) -> Option<Armed> {
         while let Some(frame) = self.next_frame(input, output) {
             let is_greeting = !std::mem::replace(&mut self.has_answered, true);
@@ -116,7 +116,7 @@ impl Conversation {
             } else {
                 match jute::decode_next::<ReplyHeader>(&mut &frame[..]) {
                     Ok(header) => Some(header.xid),
-                    // For the client to judge.
+                    // Let the client handle a malformed header.
                     Err(_) => {
                         pass_on(output, &frame);
                         continue;
@@ -149,8 +149,8 @@ impl Conversation {
         None
     }
 
-    /// The request that a reply answers. Notifications answer none. Replies to pings and auth packets
-    /// may come out of turn.
+    /// Removes and returns the request that a reply belongs to; notifications have none. Replies to
+    /// pings and auth packets may arrive out of order.
     fn close(&mut self, xid: Option<Xid>) -> Option<Open> {
         if xid == Some(Xid::NOTIFICATION) {
             return None;
@@ -159,7 +159,7 @@ impl Conversation {
         self.open.remove(at)
     }
 
-    /// The next whole frame. What is not of the protocol is moved to `output`.
+    /// Returns the next complete frame. Traffic of other protocols is moved to `output`.
     fn next_frame(&mut self, input: &mut BytesMut, output: &mut BytesMut) -> Option<BytesMut> {
         if !self.is_raw {
             match self.codec.next_frame(input) {
@@ -173,12 +173,12 @@ impl Conversation {
 }
 
 fn pass_on(output: &mut BytesMut, frame: &[u8]) {
-    // The codec has taken it for a frame because it is shorter than 2 GiB.
+    // The codec accepts only frames shorter than 2 GiB.
     output.put_u32(u32::try_from(frame.len()).unwrap_or(u32::MAX));
     output.put_slice(frame);
 }
 
-/// A request that any server answers and that changes nothing: whether the root exists, with no watch.
+/// Builds a request without side effects: `exists` on the root, with no watch.
 fn harmless(xid: Xid) -> BytesMut {
     let mut frame = BytesMut::new();
     frame.put_i32(xid.0);
@@ -188,9 +188,9 @@ fn harmless(xid: Xid) -> BytesMut {
     frame
 }
 
-/// Makes a header of an error of an answer. That to the handshake has none, and is passed on.
+/// Replaces a reply with a bare error header. The handshake response has no header.
 fn refuse(output: &mut BytesMut, mut frame: BytesMut) {
-    /// Behind the xid and the zxid.
+    /// The error code follows the xid and the zxid.
     const ERROR: std::ops::Range<usize> = 12..16;
     if let Some(error) = frame.get_mut(ERROR) {
         error.copy_from_slice(&ErrorCode::SystemError.code().to_be_bytes());
@@ -203,13 +203,13 @@ fn corrupt(output: &mut BytesMut, mut frame: BytesMut, corruption: Corruption) {
     match corruption {
         Corruption::WrongXid => {
             if let Some(xid) = frame.first_chunk_mut::<4>() {
-                // Far from any that a client is at.
+                // Far from any xid that a client is using.
                 *xid = (i32::from_be_bytes(*xid) ^ 0x4000_0000).to_be_bytes();
             }
             pass_on(output, &frame);
         }
         Corruption::Truncated => {
-            // Less than a header, and more than nothing.
+            // Shorter than a header, but not empty.
             frame.truncate(frame.len() / 2);
             pass_on(output, &frame);
         }
@@ -236,7 +236,7 @@ mod tests {
         frame
     }
 
-    /// A request's or a reply's first words.
+    /// Builds the first words of a request.
     fn request(xid: i32, op: OpCode) -> BytesMut {
         frame(&[xid, op.code(), 7, 7])
     }
@@ -245,7 +245,7 @@ mod tests {
         frame(&[xid, 0, 1, 0, 9])
     }
 
-    /// Passes `bytes` on one by one.
+    /// Feeds `bytes` to `pass` one byte at a time.
     fn trickle(
         bytes: &BytesMut,
         mut pass: impl FnMut(&mut BytesMut, &mut BytesMut) -> Option<Armed>,
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_fault_strikes_is_passed_on_as_it_is_whatever_pieces_it_comes_in() {
+    fn frames_without_faults_are_forwarded_unchanged_however_they_are_split() {
         let faults = Faults::default();
         let mut conversation = Conversation::default();
         let asked = joined(&[
@@ -279,7 +279,7 @@ mod tests {
             conversation.requests(input, output, &faults)
         });
         assert_eq!(passed, asked);
-        // The two that are no requests are owed no answer.
+        // The two malformed frames expect no reply.
         assert_eq!(conversation.open_count(), 5);
         let answers = [
             reply(0),
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_of_the_protocol_is_passed_on_both_ways() {
+    fn other_protocols_are_forwarded_in_both_directions() {
         for word in ["ruok", "GET / HTTP/1.1\r\n\r\n", "\u{ff}\u{fe}\u{fd}"] {
             let mut conversation = Conversation::default();
             let faults = Faults::default();
@@ -307,7 +307,7 @@ mod tests {
                 conversation.requests(input, output, &faults)
             });
             assert_eq!(passed, asked);
-            // Would be a frame, if it were of the protocol.
+            // In the ZooKeeper protocol, this would be the start of a frame.
             let answer = BytesMut::from(&b"\0\0\x01\0no"[..]);
             let passed = trickle(&answer, |input, output| conversation.replies(input, output));
             assert_eq!(passed, answer);

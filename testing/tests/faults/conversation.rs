@@ -1,4 +1,4 @@
-//! A few words of ZooKeeper's protocol, on one connection: nothing is retried, nothing is hidden.
+//! A minimal ZooKeeper client for one connection, which exposes every failure to the test.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a server may be silent: more than anything takes, on any machine.
+/// The timeout for a server's response, long enough for any machine.
 const SILENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
@@ -73,8 +73,8 @@ async fn read_frame(stream: &mut TcpStream, input: &mut BytesMut) -> io::Result<
     }
 }
 
-/// Tries again until it is done: where a machine has too much to do, elections take so long that clients
-/// are turned away.
+/// Retries `attempt` until it succeeds. On an overloaded machine, elections take so long that
+/// clients are rejected.
 async fn in_time<T>(attempt: impl AsyncFn() -> io::Result<T>) -> T {
     let deadline = Instant::now() + SILENCE;
     loop {
@@ -92,17 +92,17 @@ impl Conversation {
         Self::hello(address, None).await
     }
 
-    /// Opens a session as soon as the server takes any: it may have to hear of a majority first.
+    /// Opens a session, retrying until the server has a quorum and accepts it.
     pub(crate) async fn open_in_time(address: SocketAddr) -> Self {
         in_time(async || Self::open(address).await).await
     }
 
-    /// Creates a znode, however often the server has to be asked.
+    /// Creates a znode, retrying on failure.
     pub(crate) async fn make(address: SocketAddr, path: &str) {
         let make = async || {
             let mut conversation = Self::open(address).await?;
             match conversation.call(&create(path, PERSISTENT)).await? {
-                // It may have been created by the attempt before.
+                // An earlier attempt may have created it.
                 code if code == 0 || code == ErrorCode::NodeExists.code() => Ok(()),
                 code => Err(broken(format!("{path} was not created: {code}"))),
             }
@@ -110,12 +110,12 @@ impl Conversation {
         in_time(make).await;
     }
 
-    /// Whether a znode is there, by a server that may have to be asked more than once.
+    /// Returns whether a znode exists, retrying on failure.
     pub(crate) async fn look(address: SocketAddr, path: &str) -> bool {
         in_time(async || Self::open(address).await?.has(path).await).await
     }
 
-    /// Goes on with its session on a new connection.
+    /// Resumes the session on a new connection.
     pub(crate) async fn resume(&self, address: SocketAddr) -> io::Result<Self> {
         Self::hello(address, Some(self.session)).await
     }
@@ -172,7 +172,7 @@ impl Conversation {
         Ok(xid)
     }
 
-    /// The next message: a reply, or a notification (xid -1).
+    /// Returns the next message: a reply, or a notification (xid -1).
     pub(crate) async fn receive(&mut self) -> io::Result<Reply> {
         let frame = read_frame(&mut self.stream, &mut self.input).await?;
         let mut body = &frame[..];
@@ -184,7 +184,7 @@ impl Conversation {
         })
     }
 
-    /// Sends a request and expects what comes next to be its reply; the reply's error code.
+    /// Sends a request, expects its reply as the next message, and returns the error code.
     pub(crate) async fn call(&mut self, request: &Request) -> io::Result<i32> {
         let xid = self.send(request).await?;
         let reply = self.receive().await?;
@@ -204,7 +204,7 @@ impl Conversation {
         }
     }
 
-    /// Whether a znode is there, after whatever was committed before.
+    /// Returns whether a znode exists, after a `sync`.
     pub(crate) async fn has(&mut self, path: &str) -> io::Result<bool> {
         let path_only = PathOnly {
             path: path.to_owned(),
@@ -219,7 +219,7 @@ impl Conversation {
         self.call(&Request::Ping).await.map(drop)
     }
 
-    /// Waits for the end of the connection; anything else is a failure.
+    /// Waits for the connection to close, and panics on any other outcome.
     pub(crate) async fn assert_cut(&mut self) {
         let heard = self.receive().await;
         let error = heard.expect_err("the connection is cut");

@@ -1,4 +1,4 @@
-//! The servers and their sessions.
+//! CLI commands that inspect and manage servers and sessions.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -13,12 +13,12 @@ use serde_json::Value;
 
 use crate::cli::run::{LIMIT, Words, command_at, json, quorate, refused, said};
 
-/// The binary with any connect string.
+/// Runs the binary with the given connect string.
 fn at(servers: &str, arguments: impl Into<Words>) -> Finished {
     run(command_at(servers, arguments), "", LIMIT).unwrap()
 }
 
-/// What a command has said, once it ends with 0.
+/// Retries a command until it exits with 0, and returns its output.
 fn until_done(servers: &str, line: &str) -> Finished {
     until(|| match at(servers, line) {
         done if done.code == Some(0) => Ok(done),
@@ -26,7 +26,8 @@ fn until_done(servers: &str, line: &str) -> Finished {
     })
 }
 
-/// The same for an exit code and a part of what is printed: a busy machine has servers miss their time limits.
+/// Retries a command until it exits with `code` and prints `part`. On a busy machine, servers can
+/// miss their timeouts.
 fn until_said(servers: &str, line: &str, code: i32, part: &str) -> Finished {
     until(|| match at(servers, line) {
         done if done.code == Some(code)
@@ -47,7 +48,7 @@ fn ids(rows: &[Value]) -> Vec<u64> {
     ids.collect()
 }
 
-/// The row whose cell `name` is this.
+/// Returns the row whose column `name` equals `is`.
 #[track_caller]
 fn row<'a>(rows: &'a [Value], name: &str, is: impl Into<Value>) -> &'a Value {
     let is = is.into();
@@ -56,7 +57,7 @@ fn row<'a>(rows: &'a [Value], name: &str, is: impl Into<Value>) -> &'a Value {
 }
 
 #[test]
-fn a_server_that_is_alone_has_a_row_and_is_healthy() {
+fn standalone_server_has_a_status_row_and_is_healthy() {
     each_product_shared(|server| {
         let table = said(&server, "status");
         assert_begins(&table, "ID");
@@ -79,9 +80,9 @@ fn a_server_that_is_alone_has_a_row_and_is_healthy() {
     });
 }
 
-/// One test, as three JVMs take long to start.
+/// These checks share one test because three JVMs are slow to start.
 #[test]
-fn all_servers_of_an_ensemble_are_found_changed_and_missed() {
+fn cli_discovers_reconfigures_and_reports_down_members() {
     each(|product| {
         let mut ensemble = Ensemble::new(product, 3, None).unwrap();
         ensemble.set("reconfigEnabled", "true");
@@ -113,10 +114,10 @@ fn all_are_healthy(ensemble: &Ensemble) {
 
 fn one_that_is_down_is_a_row_that_says_so(ensemble: &mut Ensemble) {
     let follower = ensemble.follower().unwrap();
-    // It takes connections, and never answers.
+    // A frozen server accepts connections but never responds.
     ensemble.freeze(follower).unwrap();
     let servers = ensemble.connect_string();
-    // The other half is for the verdict.
+    // Half of the timeout is reserved for the health verdict.
     until_said(
         &servers,
         "health --timeout 1500ms",
@@ -159,7 +160,7 @@ fn members_change_if_somebody_agrees(ensemble: &mut Ensemble) {
     assert_eq!(odd.code, Some(2), "{odd:?}");
     let line = ensemble.member_line(id);
     let observer = line.replace(":participant", ":observer");
-    // A ZooKeeper that was removed is a while before it follows again.
+    // A removed ZooKeeper server takes a while to follow again.
     let added = until_done(&servers, &format!("members add {observer} -o json"));
     assert_eq!(ids(&rows(&added)), [1, 2, 3]);
     let listed = rows(&at(&servers, "members ls -o json"));
@@ -168,7 +169,7 @@ fn members_change_if_somebody_agrees(ensemble: &mut Ensemble) {
     assert!(!promoted.stdout.contains("observer"), "{promoted:?}");
 }
 
-/// A client with an ephemeral znode, and its session as people write it.
+/// Opens a client with an ephemeral znode, and returns it with its formatted session id.
 fn client(address: SocketAddr, path: &str) -> (Connection, String) {
     let mut client = until(|| Connection::open(address, 20_000));
     assert_eq!(client.ask(&create(path, b"", EPHEMERAL)).code(), 0);
@@ -178,7 +179,7 @@ fn client(address: SocketAddr, path: &str) -> (Connection, String) {
 }
 
 #[test]
-fn sessions_are_listed_with_what_they_hold() {
+fn sessions_lists_ephemeral_and_watch_counts() {
     each_product_shared(|server| {
         let (_client, session) = client(server.address(), "/cluster-sessions");
         let sessions = json(&server, "sessions");
@@ -198,7 +199,7 @@ fn sessions_are_listed_with_what_they_hold() {
 }
 
 #[test]
-fn any_server_ends_a_session_and_its_ephemerals_go() {
+fn any_server_can_end_a_session_and_delete_its_ephemerals() {
     let mut ensemble = Ensemble::new(Product::Quorate, 3, None).unwrap();
     ensemble.set("admin.enableServer", "true");
     ensemble.set("admin.serverPort", "0");
@@ -229,7 +230,7 @@ fn any_server_ends_a_session_and_its_ephemerals_go() {
         });
     }
 
-    // From another machine it takes a password.
+    // Remote access requires a password.
     let access = fs::read_to_string(ensemble.data_dir(follower).join("admin-access")).unwrap();
     let place = format!("http://{}", access.split(' ').next().unwrap());
     let (_client, session) = client(ensemble.address(leader), "/d");
@@ -249,7 +250,7 @@ fn any_server_ends_a_session_and_its_ephemerals_go() {
 }
 
 #[test]
-fn where_the_whitelist_is_short_the_way_out_is_named() {
+fn commands_blocked_by_the_whitelist_name_the_setting() {
     let settings = Settings::default().with("4lw.commands.whitelist", "srvr");
     each_product(&settings, |server| {
         assert_has(&said(&server, "status"), "standalone");
@@ -277,7 +278,7 @@ fn top_shows_servers_clients_and_watched_paths() {
 }
 
 #[test]
-fn a_check_of_the_performance_leaves_nothing_behind() {
+fn check_perf_cleans_up_after_itself() {
     each_product_shared(|server| {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path().display();
@@ -295,7 +296,7 @@ fn a_check_of_the_performance_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_check_of_the_performance_that_is_refused_leaves_nothing_behind() {
+fn check_perf_cleans_up_after_a_rejected_write() {
     let settings = Settings::default().with("enforceQuota", "true");
     each_product(&settings, |server| {
         said(&server, "create /narrow");
@@ -307,11 +308,11 @@ fn a_check_of_the_performance_that_is_refused_leaves_nothing_behind() {
     });
 }
 
-/// Nobody listens there.
+/// An address with no listener.
 const NOBODY: &str = "127.0.0.1:1";
 
 #[test]
-fn a_folder_of_a_server_may_be_named_perf() {
+fn check_accepts_a_data_directory_named_perf() {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("perf")).unwrap();
     fs::write(folder.path().join("perf/myid"), "1\n").unwrap();
@@ -342,7 +343,7 @@ fn check_perf_reports_the_disk_without_a_server() {
 }
 
 #[test]
-fn without_a_server_each_command_says_so() {
+fn commands_fail_when_no_server_is_reachable() {
     for line in ["members", "sessions", "top", "check perf --duration 100ms"] {
         let done = at(NOBODY, format!("{line} --timeout 1s"));
         assert_eq!((done.code, &*done.stdout), (Some(8), ""), "{line}");

@@ -1,4 +1,4 @@
-//! Runs the binary against a server, and asks what it has said.
+//! Helpers that run the `quorate` binary against a server and capture its output.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Lines, Read};
@@ -16,7 +16,8 @@ use serde_json::Value;
 /// Far longer than any command should take.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// The words of a command: a line, as in a shell with single quotes; and one more word, whatever is in it.
+/// Command arguments, split from a line as a shell would, with single quotes. The tuple form
+/// appends one more argument verbatim.
 pub(crate) struct Words(Vec<String>);
 
 impl From<&str> for Words {
@@ -44,19 +45,19 @@ impl From<(&str, &str)> for Words {
     }
 }
 
-/// The binary with these arguments, and nothing of this machine's own settings.
+/// Builds a `quorate` command that is isolated from this machine's settings.
 pub(crate) fn command(server: &Server, arguments: impl Into<Words>) -> Command {
     command_at(&server.address().to_string(), arguments)
 }
 
-/// The same for any connect string.
+/// Builds a `quorate` command for the given connect string.
 pub(crate) fn command_at(servers: &str, arguments: impl Into<Words>) -> Command {
     let mut command = program(quorate_binary().unwrap(), servers);
     command.args(arguments.into().0);
     command
 }
 
-/// Any program that runs `quorate`.
+/// Builds a command for a program that itself runs `quorate`.
 pub(crate) fn program(program: impl AsRef<OsStr>, servers: &str) -> Command {
     let mut command = isolated(program);
     command.env("QUORATE_SERVER", servers);
@@ -67,12 +68,12 @@ pub(crate) fn quorate(server: &Server, arguments: impl Into<Words>) -> Finished 
     quorate_fed(server, arguments, "")
 }
 
-/// With this on its standard input.
+/// Runs `quorate` with `input` on standard input.
 pub(crate) fn quorate_fed(server: &Server, arguments: impl Into<Words>, input: &str) -> Finished {
     run(command(server, arguments), input, LIMIT).unwrap()
 }
 
-/// What it has printed, once it has ended with 0 and without a word on standard error.
+/// Returns a command's standard output, asserting exit code 0 and an empty standard error.
 #[track_caller]
 pub(crate) fn said(server: &Server, arguments: impl Into<Words>) -> String {
     let done = quorate(server, arguments);
@@ -80,14 +81,14 @@ pub(crate) fn said(server: &Server, arguments: impl Into<Words>) -> String {
     done.stdout
 }
 
-/// The same as JSON.
+/// Runs a command with `-o json` and parses its output.
 #[track_caller]
 pub(crate) fn json(server: &Server, line: &str) -> Value {
     let text = said(server, format!("{line} -o json"));
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{line}: {error}: {text}"))
 }
 
-/// Its complaint, once it has ended with `code` and without a word on standard output.
+/// Returns a command's standard error, asserting exit code `code` and an empty standard output.
 #[track_caller]
 pub(crate) fn refused(server: &Server, arguments: impl Into<Words>, code: i32) -> String {
     let done = quorate(server, arguments);
@@ -96,7 +97,7 @@ pub(crate) fn refused(server: &Server, arguments: impl Into<Words>, code: i32) -
     done.stderr
 }
 
-/// A session that has made these znodes, `/path` or `/path=data`, and those above them.
+/// Creates the znodes (`/path` or `/path=data`) and their parents, and returns the client.
 pub(crate) fn plant(server: &Server, znodes: &str) -> Client {
     let client = Client::connect(&server.address().to_string()).unwrap();
     for znode in znodes.split(", ") {
@@ -110,7 +111,7 @@ pub(crate) fn plant(server: &Server, znodes: &str) -> Client {
     client
 }
 
-/// A `quorate` that goes on while the test does something else. It is killed when dropped.
+/// A `quorate` process that runs in the background and is killed on drop.
 pub(crate) struct Running {
     pub(crate) child: Child,
     lines: Lines<BufReader<ChildStdout>>,
@@ -128,7 +129,7 @@ impl Running {
         Self { child, lines }
     }
 
-    /// Waits for the next line that it, or its command, prints.
+    /// Waits for the next line of output from the process or its child command.
     pub(crate) fn line(&mut self) -> String {
         let line = self.lines.next();
         line.unwrap_or_else(|| Ok("the end".to_owned())).unwrap()
@@ -138,7 +139,7 @@ impl Running {
         send_signal(self.child.id(), signal).unwrap();
     }
 
-    /// Its exit code, and what it had to say.
+    /// Waits for the process to exit, and returns its exit code and standard error.
     pub(crate) fn end(mut self) -> (Option<i32>, String) {
         let status = until(|| self.child.try_wait().unwrap().ok_or("it does not end"));
         let mut said = String::new();

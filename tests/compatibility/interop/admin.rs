@@ -1,7 +1,8 @@
-//! The commands over HTTP, beside those of a real server: what scripts look for is where they look for it.
+//! Compares the admin HTTP commands with ZooKeeper's, so that scripts find the same keys in the
+//! same places.
 //!
-//! Debian has the jars of ZooKeeper 3.8 and of its web server. With `QUORATE_ZOOKEEPER_JARS`, as
-//! `tests/compatibility/zookeeper_files/fetch-versions` prints it, the comparison is with 3.9.
+//! Debian provides the jars of ZooKeeper 3.8 and its web server. To compare with 3.9, set
+//! `QUORATE_ZOOKEEPER_JARS` as printed by `tests/compatibility/zookeeper_files/fetch-versions`.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -23,7 +24,7 @@ use crate::interop::REFERENCE;
 const ADMIN_PORT: u16 = 8080;
 const CLIENT_PORT: u16 = 2181;
 
-/// What ZooKeeper answers HTTP with.
+/// The jars that ZooKeeper needs to serve HTTP.
 const WEB: &[&str] = &[
     "jetty9-server",
     "jetty9-servlet",
@@ -38,10 +39,11 @@ const WEB: &[&str] = &[
     "servlet-api",
 ];
 
-/// Of these the answer depends on the program and the machine; of the last, tests of metrics say what has to be there.
+/// Commands whose response depends on the process and the machine. The metrics tests cover
+/// `monitor`.
 const OF_THE_PROCESS: [&str; 3] = ["environment", "system_properties", "monitor"];
 
-/// Jars of ZooKeeper 3.9, if somebody has fetched them.
+/// Returns the class path of ZooKeeper 3.9, if its jars were fetched.
 fn newer() -> Option<String> {
     let folders = std::env::var("QUORATE_ZOOKEEPER_JARS").ok()?;
     let has_it = |folder: &&str| {
@@ -74,8 +76,8 @@ fn apache(folder: &Path, address: SocketAddr) -> Process {
     Process::start("Apache ZooKeeper", command, &folder.join("log")).unwrap()
 }
 
-/// What of an answer does not change from one to the next: the keys, and what kind of value each has. Ids, times and
-/// paths as keys count as one.
+/// Returns the structure of a response: its keys and the type of each value. Keys that are ids,
+/// times or paths become `*`.
 fn shape(value: &Value) -> Vec<String> {
     let below = |name: &str, value: &Value| {
         let lines = shape(value).into_iter();
@@ -101,7 +103,7 @@ fn shape(value: &Value) -> Vec<String> {
     vec![kind.to_owned()]
 }
 
-/// The names in the list of commands.
+/// Returns the command names that `/commands` lists.
 fn commands(address: SocketAddr) -> Vec<String> {
     let page = http::get(address, "/commands").unwrap().body;
     let links = page.split("<a href=\"/commands/").skip(1);
@@ -118,10 +120,10 @@ fn client(address: SocketAddr) -> Connection {
 }
 
 #[test]
-fn commands_over_http_have_the_names_keys_and_layout_of_zookeepers() {
+fn http_commands_match_zookeeper_names_keys_and_layout() {
     require(&[REFERENCE, Need::Jars(WEB)]);
     let folder = TempDir::new().unwrap();
-    // Two addresses that nobody else has.
+    // The ensemble provides two addresses that no other test uses.
     let mut ensemble = Ensemble::new(Product::Quorate, 2, None).unwrap();
     let [ours, theirs] = [1, 2].map(|id| SocketAddr::from((ensemble.address(id).ip(), ADMIN_PORT)));
     ensemble.set_stranger(2, true);
@@ -154,7 +156,7 @@ fn commands_over_http_have_the_names_keys_and_layout_of_zookeepers() {
         let parse = |answer: &Answer| shape(&serde_json::from_str(&answer.body).unwrap());
         let has = parse(&ours);
         for line in parse(&theirs) {
-            // A list may be empty on one of the two just now.
+            // A list may currently be empty on one of the two servers.
             let is_there =
                 |own: &String| *own == line || line.ends_with("[]") && own.starts_with(&line);
             let is_there = has.iter().any(is_there);

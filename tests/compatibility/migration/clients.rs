@@ -1,4 +1,5 @@
-//! The programs that hold locks and watches and write: `java/Holders.java` has what they understand and say.
+//! Drives the client programs that hold locks, set watches and write. `java/Holders.java` documents
+//! their commands and output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,25 +21,25 @@ pub(crate) struct Clients {
     language: &'static str,
     state: (Input, Receiver<String>),
     watches: Receiver<String>,
-    /// What watches have said, but for what was taken.
+    /// Watch output that has been received but not yet taken.
     watched: Vec<String>,
     writes: (Input, Receiver<String>),
     written: Written,
 }
 
-/// What a writer was told, from its beginning on.
+/// The write outcomes that a writer has reported since it started.
 #[derive(Default)]
 struct Written {
     /// The path of each marker.
     created: BTreeMap<u64, String>,
     counted: BTreeSet<u64>,
-    /// Nobody knows of these.
+    /// Writes with an unknown outcome.
     perhaps_created: BTreeSet<u64>,
     perhaps_counted: BTreeSet<u64>,
 }
 
 impl Clients {
-    /// Curator's, and those of ZooKeeper's own library.
+    /// Starts the clients that use Curator and ZooKeeper's own library.
     pub(crate) fn java(servers: &str, folder: &Path) -> Self {
         let command = java_program("migration", JARS, "Holders");
         Self::start("java", command, servers, folder)
@@ -63,7 +64,7 @@ impl Clients {
         }
     }
 
-    /// Waits until all of them hold what they are to hold.
+    /// Waits until all clients have acquired their locks and watches.
     pub(crate) fn ready(&self) {
         assert_eq!(self.next(&self.state.1), "ready");
     }
@@ -73,7 +74,7 @@ impl Clients {
         line.unwrap_or_else(|error| panic!("{}: {error}", self.language))
     }
 
-    /// The sessions, and what they hold, once all are connected.
+    /// Returns the sessions and what they hold, once all are connected.
     pub(crate) fn state(&self) -> Vec<String> {
         self.state.0.tell("show");
         let lines = std::iter::from_fn(|| Some(self.next(&self.state.1)));
@@ -83,13 +84,13 @@ impl Clients {
             .collect()
     }
 
-    /// The holders let go, and those who have waited get in.
+    /// Makes the holders release their locks, so that the waiters acquire them.
     pub(crate) fn release(&self) {
         self.state.0.tell("release");
         assert_eq!(self.next(&self.state.1), "released", "{}", self.language);
     }
 
-    /// Waits until a watch has said this, and forgets what it has said before.
+    /// Waits until a watch has reported `line`.
     pub(crate) fn wait_for_watch(&mut self, line: &str) {
         let begun = Instant::now();
         while !self.watched.iter().any(|said| said == line) {
@@ -101,13 +102,13 @@ impl Clients {
         }
     }
 
-    /// What a watcher has said since this was last asked.
+    /// Removes and returns the lines received from `watcher` since the last call.
     pub(crate) fn take_watched(&mut self, watcher: &str) -> Vec<String> {
         let said = |line: &mut String| line.split(' ').next() == Some(watcher);
         self.watched.extract_if(.., said).collect()
     }
 
-    /// The writer writes from now on. Waits until it has been answered some times.
+    /// Starts the writer and waits until some writes are acknowledged.
     pub(crate) fn begin_writes(&mut self) {
         const SOME: usize = 20;
         self.writes.0.tell("begin");
@@ -118,7 +119,7 @@ impl Clients {
         }
     }
 
-    /// The writer ends. Returns the longest time that it has waited for an answer.
+    /// Stops the writer and returns its longest wait for a response.
     pub(crate) fn end_writes(&mut self) -> Duration {
         self.writes.0.tell("end");
         loop {
@@ -130,8 +131,8 @@ impl Clients {
         }
     }
 
-    /// Fails unless all that the writer was told is so. Returns how many writes it knew nothing of, and how
-    /// many of these were done.
+    /// Asserts that `tree` matches the writer's acknowledged writes. Returns how many writes had an
+    /// unknown outcome, and how many of those were applied.
     pub(crate) fn judge_writes(&self, tree: &Tree) -> (usize, usize) {
         let (language, written) = (self.language, &self.written);
         let root = format!("/writes/{language}");
@@ -182,7 +183,7 @@ impl Written {
             }
             ["set", value] => self.counted.insert(number(value)),
             ["unknown", "create", marker] => self.perhaps_created.insert(number(marker)),
-            // It may try the same again.
+            // The writer may retry the same value.
             ["unknown", "set", value] => {
                 self.perhaps_counted.insert(number(value));
                 true

@@ -1,4 +1,4 @@
-//! Clients that are connected all the time, and what they have when other servers serve them.
+//! Checks that running clients keep their state while their servers are replaced.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ use crate::migration::clients::Clients;
 use crate::migration::require_zookeeper_and_clients;
 use crate::migration::servers::{SESSION_MS, end_all, have, start_all, zookeeper};
 
-/// What the programs need to be there.
+/// The znodes that the client programs require.
 const ZNODES: [&str; 10] = [
     "/cached",
     "/cached/znode",
@@ -30,8 +30,8 @@ const ZNODES: [&str; 10] = [
     "/writes",
 ];
 
-/// Watches that stay, on a znode of their name, and what they say when a child comes and goes, and the data
-/// are set.
+/// Persistent watches, each on the znode of the same name, and the events that they report when a
+/// child is created and deleted and the data is then set.
 const WATCHERS: [(&str, [&str; 3]); 2] = [
     (
         "persistent",
@@ -51,7 +51,8 @@ const WATCHERS: [(&str, [&str; 3]); 2] = [
     ),
 ];
 
-/// Whose servers come next, and how those before them end. What was written meanwhile goes along.
+/// The product that takes over in each turn, and the signal that stops its predecessor. Data
+/// written in between carries over.
 const TURNS: [(Product, Signal); 4] = [
     (Product::Quorate, Signal::TERM),
     (Product::ApacheZookeeper, Signal::TERM),
@@ -60,7 +61,7 @@ const TURNS: [(Product, Signal); 4] = [
 ];
 
 #[test]
-fn clients_keep_sessions_locks_and_watches_when_quorate_takes_over_and_when_zookeeper_comes_back() {
+fn clients_keep_sessions_locks_and_watches_across_migration_and_rollback() {
     require_zookeeper_and_clients();
     let mut stage = Stage::new();
     let holds = stage.state();
@@ -78,14 +79,14 @@ fn clients_keep_sessions_locks_and_watches_when_quorate_takes_over_and_when_zook
 }
 
 pub(crate) struct Stage {
-    // First, so that they end before the servers do.
+    // Declared first, so that the clients are dropped before the servers.
     pub(crate) java: Clients,
     pub(crate) kazoo: Clients,
-    /// Sessions without a connection, with the last zxid that their clients have seen. Each has a znode.
+    /// Disconnected sessions, with the last zxid that each client saw. Each owns a znode.
     absent: Vec<(Session, i64)>,
     pub(crate) ensemble: Ensemble,
     _folder: TempDir,
-    /// Of `/followed/set`.
+    /// The version of `/followed/set`.
     version: i32,
 }
 
@@ -115,7 +116,7 @@ impl Stage {
         [self.java.state(), self.kazoo.state()].concat()
     }
 
-    /// Persistent watches are told of each change, once and in order.
+    /// Checks that persistent watches report each change once and in order.
     fn changes_are_seen(&mut self) {
         let mut client = Connection::open(self.ensemble.address(2), SESSION_MS).unwrap();
         for (watcher, expected) in WATCHERS {
@@ -133,7 +134,7 @@ impl Stage {
         }
     }
 
-    /// Other servers go on with the data, while all clients write.
+    /// Replaces the servers with `product` on the same data, while all clients write.
     fn replace(&mut self, (before, product): (Product, Product), end: Signal) {
         self.open_absent();
         self.java.begin_writes();
@@ -141,7 +142,7 @@ impl Stage {
         let mut tree = of_server(self.ensemble.address(3));
         self.set_followed(self.ensemble.address(1), &mut tree);
         end_all(&mut self.ensemble, end);
-        // Watches have to fire for what changed while their client was away.
+        // Watches must fire for changes made while their client was disconnected.
         let sleeps = end == Signal::TERM;
         if sleeps {
             self.java.program.freeze().unwrap();
@@ -173,7 +174,8 @@ impl Stage {
         (znode.data, znode.stat) = (Some(data.into_bytes()), stat.unwrap());
     }
 
-    /// Sets what is there, deletes one and creates the other. Returns which.
+    /// Updates the watched znodes, creates one and deletes another. Returns the created and the
+    /// deleted path.
     fn change_followed(&mut self, tree: &mut Tree) -> (&'static str, &'static str) {
         self.set_followed(self.ensemble.address(2), tree);
         let (one, other) = ("/followed/created", "/followed/deleted");
@@ -216,7 +218,7 @@ impl Stage {
         }
     }
 
-    /// A session whose client goes away, and leaves a znode behind.
+    /// Opens a session, creates an ephemeral znode and disconnects.
     fn open_absent(&mut self) {
         let path = format!("/held/absent-{}", self.absent.len());
         let mut client = Connection::open(self.ensemble.address(1), SESSION_MS).unwrap();
@@ -224,7 +226,7 @@ impl Stage {
         self.absent.push((client.session(), client.last_zxid));
     }
 
-    /// Sessions go on, whoever has opened them.
+    /// Checks that sessions can be resumed, whichever product opened them.
     fn absent_come_back(&mut self) {
         for (number, (session, last_zxid)) in self.absent.iter_mut().enumerate() {
             let address = self.ensemble.address(3);

@@ -1,4 +1,4 @@
-//! Servers that follow one after the other, of which some have old data, or none.
+//! Migration with servers that start in different orders, some with stale data or none.
 
 use std::path::PathBuf;
 
@@ -12,12 +12,12 @@ use quorate_tests::tree::{Tree, of_server};
 
 use crate::migration::servers::{SESSION_MS, end_all, give_back, have, zookeeper};
 
-/// Those that have their data must not serve.
+/// Logged by servers that must not serve, because too few servers have their data.
 const WAITS: &str = "on 1 of the 3 servers";
 
-/// Server 3 lacks the last writes. Each case starts with these data, but for a server whose dataDir is empty.
-/// Then come the first servers to start, what they say if they must not serve, and the last one, which is
-/// started once they serve or have said so.
+/// A startup order. In every case, server 3 lacks the last writes. The fields are the server whose
+/// `dataDir` is emptied, the servers that start first, what they log if they must not serve, and
+/// the server that starts once they serve or have logged that.
 type Case = (Option<u64>, &'static [u64], Option<&'static str>, u64);
 
 const CASES: [Case; 4] = [
@@ -28,12 +28,12 @@ const CASES: [Case; 4] = [
 ];
 
 #[test]
-fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
+fn migration_in_any_start_order_keeps_the_last_acknowledged_write() {
     require(&[ZOOKEEPER]);
     let mut ensemble = zookeeper();
     let mut client = Connection::open(ensemble.address(1), SESSION_MS).unwrap();
     assert_eq!(client.ask_with_pings(&create("/before", b"", 0)).code(), 0);
-    // The others elect another leader, and go on.
+    // The remaining servers elect another leader and continue.
     ensemble.stop(3).unwrap();
     keep_data(&ensemble, 3);
     ensemble.wait_until_all_serve().unwrap();
@@ -49,7 +49,7 @@ fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
         write(&format!("/since-{number}"), 0);
     }
 
-    // The first one to be replaced finds the others as they were.
+    // The first server to be replaced finds its peers still running ZooKeeper.
     ensemble.set_product(3, Product::Quorate);
     ensemble.spawn(3).unwrap();
     said(&ensemble, 3, 0, "still running");
@@ -83,8 +83,8 @@ fn servers_that_follow_in_any_order_go_on_from_the_last_acknowledged_write() {
         has_all(&ensemble, &tree, last_zxid);
     }
 
-    // ZooKeeper comes back, but for server 3, whose own data are old when Quorate goes on. That holds also if
-    // no client has written: they have seen the zxids of a new leader.
+    // Roll back to ZooKeeper on all but server 3, whose data is then stale at the next migration.
+    // This holds even without writes, because clients have seen the zxids of a new leader.
     let mut seen = last_zxid;
     for writes in [false, true] {
         end_all(&mut ensemble, Signal::TERM);
@@ -139,11 +139,11 @@ fn play(ensemble: &mut Ensemble, (_, first, waits_for, last): Case) {
         None => drop(ensemble.wait_until_all_serve().unwrap()),
     }
     ensemble.spawn(last).unwrap();
-    // With all that is there, or alone.
+    // The remaining server must also catch up, whether or not it has data.
     ensemble.start().unwrap();
 }
 
-/// Waits until a server has said this, after so many bytes.
+/// Waits until a server's log contains `what` after byte offset `from`.
 fn said(ensemble: &Ensemble, id: u64, from: usize, what: &str) {
     until(|| {
         let log = ensemble.log(id);
@@ -155,7 +155,7 @@ fn said(ensemble: &Ensemble, id: u64, from: usize, what: &str) {
     });
 }
 
-/// Where a copy of ZooKeeper's data is.
+/// Returns the path of the saved copy of ZooKeeper's data.
 fn kept(ensemble: &Ensemble, id: u64) -> PathBuf {
     ensemble.folder(id).join("kept")
 }

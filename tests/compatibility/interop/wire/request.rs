@@ -1,4 +1,4 @@
-//! Requests: the bytes of each, and what has to come back.
+//! Request builders: the encoding of each request and the reply that it expects.
 
 pub(crate) const ALL: i32 = 31;
 pub(crate) const READ: i32 = 1;
@@ -15,11 +15,11 @@ pub(crate) const fn anyone(permissions: i32) -> Entry<'static> {
     (permissions, "world", "anyone")
 }
 
-/// Bytes being written.
+/// A request body under construction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Body {
     pub(crate) bytes: Vec<u8>,
-    /// The path that they begin with.
+    /// The path at the start of the body.
     path: String,
 }
 
@@ -74,7 +74,7 @@ impl Body {
     }
 }
 
-/// What follows the header of a successful reply.
+/// The layout of a successful reply's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     Nothing,
@@ -83,7 +83,7 @@ pub(crate) enum Shape {
     Stat,
     DataStat,
     AclStat,
-    /// As `AclStat`, where the order of the entries is not promised.
+    /// Like `AclStat`, but the order of the entries is unspecified.
     AclSetStat,
     Names,
     NamesStat,
@@ -92,21 +92,21 @@ pub(crate) enum Shape {
     Users,
 }
 
-/// What the zxid of a reply has to be.
+/// The requirement on a reply's zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Numbered {
-    /// Its own: larger than any before.
+    /// A new zxid, larger than all earlier ones.
     Write,
-    /// The last one applied: not smaller than any this connection saw.
+    /// The last applied zxid, at least as large as any that this connection has seen.
     Read,
-    /// Of no interest: it is printed unless it is as for a read.
+    /// No requirement. The zxid is printed unless it meets the rule for a read.
     Other,
 }
 
 /// One request, ready to be sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
-    /// What the transcript calls it: the operation, and the path it is about.
+    /// The label in the transcript: the operation and its path.
     pub(crate) name: String,
     pub(crate) op: i32,
     pub(crate) body: Body,
@@ -126,7 +126,7 @@ impl Request {
         }
     }
 
-    /// A request that is refused before it becomes a write, or is no request at all.
+    /// Builds a request that is invalid, or is rejected before it becomes a write.
     pub(crate) fn odd(op: i32, body: Body) -> Self {
         Self::new(
             &format!("op {op}"),
@@ -137,19 +137,19 @@ impl Request {
         )
     }
 
-    /// The same `get_acl`, for a list whose order is not promised.
+    /// Marks a `get_acl` whose entries may come in any order.
     pub(crate) fn unordered(mut self) -> Self {
         self.shape = Shape::AclSetStat;
         self
     }
 
-    /// The same request with bytes behind its end.
+    /// Appends trailing bytes to the request.
     pub(crate) fn followed_by(mut self, bytes: &[u8]) -> Self {
         self.body = self.body.raw(bytes);
         self
     }
 
-    /// The same operation with another body, of which `what` is to be said.
+    /// Replaces the body, and appends `what` to the label.
     pub(crate) fn with_body(mut self, what: &str, body: Body) -> Self {
         self.name = format!("{}, {what}", self.name);
         self.body = body;
@@ -157,7 +157,7 @@ impl Request {
         self
     }
 
-    /// The same request, of which only so many bytes are there.
+    /// Truncates the body to `length` bytes.
     pub(crate) fn cut_to(self, length: usize) -> Self {
         let body = Body::default().raw(&self.body.bytes[..length]);
         self.with_body(&format!("{length} bytes of it"), body)
@@ -172,7 +172,7 @@ fn read(name: &str, op: i32, shape: Shape, body: Body) -> Request {
     Request::new(name, op, Numbered::Read, shape, body)
 }
 
-/// By any of the operations that create.
+/// Builds a create request with any of the create opcodes.
 pub(crate) fn create_with(
     op: i32,
     path: &str,
@@ -304,7 +304,7 @@ pub(crate) fn set_watches(relative_zxid: i64, lists: &[&[&str]]) -> Request {
     read(&format!("set watches {lists:?}"), op, Shape::Nothing, body)
 }
 
-/// A transaction, and what the transcript calls it.
+/// Returns the transcript label and the body of a transaction.
 fn transaction(name: &str, requests: &[Request]) -> (String, Body) {
     let names: Vec<&str> = requests.iter().map(|request| &*request.name).collect();
     let body = requests.iter().fold(Body::default(), |body, request| {
@@ -320,7 +320,7 @@ pub(crate) fn multi(requests: &[Request]) -> Request {
     write(&name, 14, Shape::Results, body)
 }
 
-/// A multi that is refused as a whole before it becomes a write.
+/// Builds a multi that is rejected as a whole before it becomes a write.
 pub(crate) fn bad_multi(requests: &[Request]) -> Request {
     let numbered = Numbered::Other;
     Request {
