@@ -404,6 +404,8 @@ fn version_2_messages_keep_their_encoding() {
     );
 }
 
+/// Status messages are newer than the first release. They are encoded with field names, so that
+/// fields can be added.
 #[test]
 fn the_fields_of_a_status_keep_their_names() {
     let asked = StatusAsked {
