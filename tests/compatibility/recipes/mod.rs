@@ -1,10 +1,10 @@
 //! The recipes against Apache ZooKeeper 3.8 and against Quorate: every test runs against both.
 //!
-//! With `QUORATE_INTEROP_SERVERS=3` against three servers each, with `QUORATE_INTEROP_KILLS=5` while
-//! one of Quorate's others is killed every five seconds. `QUORATE_CLIENT_SUBJECT=quorate` or `apache`
-//! leaves one out.
+//! `QUORATE_INTEROP_SERVERS=3` uses three servers of each. `QUORATE_INTEROP_KILLS=5` kills one of
+//! the other Quorate servers every five seconds. `QUORATE_CLIENT_SUBJECT=quorate` or `apache`
+//! selects one product.
 
-/// Fails unless something was refused for this reason, and as the condition says.
+/// Asserts that a result is the given error variant and meets the optional condition.
 macro_rules! assert_refused {
     ($result:expr, $reason:ident) => {
         assert_refused!($result, $reason { .. } if true)
@@ -52,7 +52,7 @@ async fn soon<T>(what: &str, something: impl IntoFuture<Output = T>) -> T {
     done.unwrap_or_else(|_| panic!("{what} takes too long"))
 }
 
-/// Waits until so many stand in a line.
+/// Waits until `line` returns `count` queued contenders.
 async fn in_line<T>(count: usize, line: impl AsyncFn() -> Result<Vec<T>, Error>) {
     let begun = Instant::now();
     while line().await.unwrap().len() != count {
@@ -69,7 +69,7 @@ async fn back_off(begun: Instant) {
     }
 }
 
-/// It can be had, and is given back.
+/// Asserts that `acquire` succeeds, and releases the guard.
 async fn is_free(acquire: Acquire) {
     let guard = soon("what is free", acquire).await.unwrap();
     guard.release().await.unwrap();
@@ -81,7 +81,7 @@ async fn directory_of(recipe: &str, client: &Client, path: &str) {
     client.create(path, record).await.unwrap();
 }
 
-/// Waits until a znode has so many children.
+/// Waits until a znode has `count` children.
 async fn has_children(count: usize, client: &Client, path: &str) {
     loop {
         let ((names, _), changed) = client.children(path).watch().await.unwrap();

@@ -1,4 +1,4 @@
-//! Apache ZooKeeper in several versions, on folders that outlive it.
+//! Runs several versions of Apache ZooKeeper on data directories that outlive the process.
 
 use std::fs;
 use std::io;
@@ -16,23 +16,23 @@ use quorate_tests::server::{class_path, four_letter_word};
 use quorate_tests::this_test::until;
 use tempfile::TempDir;
 
-/// A JVM on a busy machine.
+/// Long enough for a JVM on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(2);
 
-/// Folders of jars, separated by colons: one for each further version.
+/// Names colon-separated jar directories, one for each additional version.
 const MORE_VERSIONS: &str = "QUORATE_ZOOKEEPER_JARS";
 
 /// One release.
 #[derive(Clone, Debug)]
 pub(crate) struct Version {
     class_path: String,
-    /// 3 and 4 of version 3.4.14.
+    /// The major and minor version: (3, 4) for 3.4.14.
     pub(crate) release: (u32, u32),
 }
 
 impl Version {
-    /// That of Debian, and what the environment names.
+    /// Returns Debian's version and those that the environment names.
     pub(crate) fn all() -> Vec<Self> {
         require(&[ZOOKEEPER]);
         let jars = ["zookeeper", "slf4j-simple", "netty-codec", "netty-resolver"];
@@ -65,7 +65,7 @@ impl Version {
 /// The timeout of the tests' sessions, which send no pings: it outlasts every test, also on a slow machine.
 pub(crate) const SESSION_MS: i32 = 600_000;
 
-/// A server's folders, and the server while it runs.
+/// A server's directories, and its process while it runs.
 pub(crate) struct Apache {
     pub(crate) version: Version,
     folder: TempDir,
@@ -74,7 +74,7 @@ pub(crate) struct Apache {
 }
 
 impl Apache {
-    /// Not started yet. `settings` are further lines of `zoo.cfg`.
+    /// Creates a stopped server. `settings` are additional lines of `zoo.cfg`.
     pub(crate) fn new(version: &Version, settings: &str) -> Self {
         Self {
             version: version.clone(),
@@ -84,7 +84,7 @@ impl Apache {
         }
     }
 
-    /// Its `dataDir`.
+    /// Returns the server's `dataDir`.
     pub(crate) fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
@@ -106,7 +106,7 @@ impl Apache {
         let mut command = isolated("java");
         command
             .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m"])
-            // Nothing is to be deleted while a test looks on.
+            // Keep the container reaper from deleting znodes during a test.
             .arg("-Dznode.container.checkIntervalMs=3600000")
             .args(["-cp", &self.version.class_path])
             .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
@@ -127,17 +127,17 @@ impl Apache {
         self.running = Some((process, address));
     }
 
-    /// Ends it as an administrator does.
+    /// Stops the server with SIGTERM.
     pub(crate) fn stop(&mut self) {
         let (mut process, _) = self.running.take().expect("it runs");
         process.signal(Signal::TERM).unwrap();
         until(|| process.exit_status().ok_or("it does not end"));
     }
 
-    /// Kills it as soon as it writes another snapshot.
+    /// Kills the server as soon as it starts writing another snapshot.
     pub(crate) fn kill_during_a_snapshot(&mut self) {
         let (mut process, _) = self.running.take().expect("it runs");
-        // Version 3.4 writes its first one late, and does not start without any.
+        // Version 3.4 writes its first snapshot late, and cannot restart without one.
         let known = self.snapshots().unwrap().max(1);
         let deadline = Instant::now() + LIMIT;
         while self.snapshots().unwrap() <= known {
@@ -147,8 +147,8 @@ impl Apache {
         process.kill();
     }
 
-    /// A kill may leave a log without anything in it. ZooKeeper does not start then (ZOOKEEPER-2332), until somebody deletes
-    /// that file.
+    /// Deletes the empty logs that a kill may leave, which prevent ZooKeeper from starting
+    /// (ZOOKEEPER-2332).
     pub(crate) fn delete_empty_logs(&self) {
         for file in fs::read_dir(self.data().join("version-2")).unwrap() {
             let file = file.unwrap();
@@ -159,7 +159,7 @@ impl Apache {
         }
     }
 
-    /// Those that hold something already.
+    /// Counts the non-empty snapshots.
     fn snapshots(&self) -> io::Result<usize> {
         let files = fs::read_dir(self.data().join("version-2"))?.flatten();
         let snapshots = files.filter(|file| {
@@ -169,7 +169,7 @@ impl Apache {
         Ok(snapshots.count())
     }
 
-    /// Another one, with a copy of what this one has on disk.
+    /// Creates another server with a copy of this one's data.
     pub(crate) fn copy(&self) -> Self {
         let copy = Self::new(&self.version, &self.settings);
         let (from, to) = (self.data().join("version-2"), copy.data().join("version-2"));

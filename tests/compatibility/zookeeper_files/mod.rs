@@ -1,6 +1,6 @@
-//! What real servers of Apache ZooKeeper leave on disk, and what they make of what is written for them.
+//! Checks that files written by Apache ZooKeeper load, and that ZooKeeper accepts exported files.
 //!
-//! Debian's version is always there. `QUORATE_ZOOKEEPER_JARS` names folders with the jars of others.
+//! Debian's version is always tested. `QUORATE_ZOOKEEPER_JARS` names the jar directories of others.
 
 mod apache;
 mod samples;
@@ -21,7 +21,7 @@ use quorate_zookeeper_files::{Folders, Restored, export, load, newest_file, summ
 use apache::{Apache, SESSION_MS, Version};
 use writes::some_of_everything;
 
-/// A tree that was loaded, as a server would show it.
+/// Converts a loaded state into the tree that a server would show.
 fn of_state(state: &State) -> Tree {
     let view = state.view();
     let mut tree = Tree::new();
@@ -52,7 +52,7 @@ fn restored(data: &Path) -> Restored {
     restored
 }
 
-/// The sessions of these connections are there, with what their clients know of them.
+/// Asserts that the connections' sessions were restored with their timeouts and passwords.
 #[track_caller]
 fn assert_open(restored: &Restored, connections: &[Connection]) {
     for connection in connections {
@@ -64,7 +64,7 @@ fn assert_open(restored: &Restored, connections: &[Connection]) {
 }
 
 #[test]
-fn a_stopped_server_is_loaded_as_it_last_was() {
+fn load_restores_the_last_state_of_a_stopped_server() {
     for version in Version::all() {
         say(&format!("{:?}", version.release));
         let compression = match version.release >= (3, 6) {
@@ -81,7 +81,7 @@ fn a_stopped_server_is_loaded_as_it_last_was() {
             let found = loaded_as_it_was(&mut server, "/first");
             assert!(found.transactions > 0);
 
-            // Since 3.5 it begins with a snapshot, and the log goes on.
+            // Since 3.5, ZooKeeper takes a snapshot at startup, and the log continues from there.
             server.start();
             let found = loaded_as_it_was(&mut server, "/second");
             assert!(found.summary.snapshot.is_some() || version.release < (3, 5));
@@ -89,7 +89,7 @@ fn a_stopped_server_is_loaded_as_it_last_was() {
     }
 }
 
-/// Has clients write to a server below `top`, stops it, and compares what is loaded with what it had.
+/// Writes below `top`, stops the server, and compares the loaded state with the server's.
 #[track_caller]
 fn loaded_as_it_was(server: &mut Apache, top: &str) -> Restored {
     let open = some_of_everything(server.address(), top, server.version.release);
@@ -101,10 +101,10 @@ fn loaded_as_it_was(server: &mut Apache, top: &str) -> Restored {
     found
 }
 
-/// What is loaded is what ZooKeeper itself makes of the same files. Snapshots are written while
-/// clients write.
+/// The loaded state must match what ZooKeeper recovers from the same files. Clients keep writing
+/// during the snapshots.
 #[test]
-fn a_server_that_was_killed_during_a_snapshot_is_loaded_as_it_would_go_on() {
+fn load_matches_zookeeper_recovery_after_a_kill_during_a_snapshot() {
     for version in Version::all() {
         say(&format!("{:?}", version.release));
         let mut server = Apache::new(&version, "snapCount=600\n");
@@ -141,7 +141,7 @@ fn a_server_that_was_killed_during_a_snapshot_is_loaded_as_it_would_go_on() {
     }
 }
 
-/// So much that a snapshot takes a while.
+/// Writes enough data to make a snapshot slow.
 fn fill(server: &Apache) {
     let mut connection = Connection::open(server.address(), SESSION_MS).unwrap();
     connection.ask(&create("/busy", b"", PERSISTENT));
@@ -175,7 +175,7 @@ fn write_to_the_end(rounds: &AtomicU32, address: SocketAddr, writer: u32, round:
             }
         }
         rounds.fetch_add(1, Ordering::Relaxed);
-        // Sessions come and go as well.
+        // Open and close sessions as well.
         if n % 50 == 49 {
             let _ = connection.call(&Request::CloseSession);
             match Connection::open(address, SESSION_MS) {
@@ -186,7 +186,8 @@ fn write_to_the_end(rounds: &AtomicU32, address: SocketAddr, writer: u32, round:
     }
 }
 
-/// Whoever goes on from its files has to know that clients have seen a leader of a later epoch.
+/// A later migration must be able to tell from the files that clients have seen a leader of a later
+/// epoch.
 #[test]
 fn zookeeper_writes_soon_after_an_export_even_if_no_client_does() {
     for version in Version::all() {
@@ -211,7 +212,7 @@ fn zookeeper_writes_soon_after_an_export_even_if_no_client_does() {
 }
 
 #[test]
-fn zookeeper_goes_on_from_an_export() {
+fn zookeeper_resumes_from_an_export() {
     for version in Version::all() {
         say(&format!("{:?}", version.release));
         let mut before = Apache::new(&version, "");

@@ -1,9 +1,9 @@
-//! Makes the faults of a plan begin and end on a running ensemble, two or three at once, and says which
-//! servers something is wrong with.
+//! Injects and heals a plan's faults on a running ensemble, two or three at a time, and tracks
+//! which servers are disturbed.
 //!
-//! A server counts as disturbed from the moment before a fault that hits it to the moment it is known to
-//! serve again. If those that are left are no majority, all are disturbed. Everything that a fault
-//! needs to be undone is in its [`Undo`], by server, so that some servers can be healed and others not.
+//! A server counts as disturbed from just before a fault hits it until it is known to serve again.
+//! If the remaining servers are not a majority, all count as disturbed. A fault's [`Undo`] is kept
+//! by server, so that some servers can be healed while others are not.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -28,16 +28,16 @@ use rand::{Rng, SeedableRng};
 use crate::holders::Holder;
 use crate::plan::{Act, DESCRIPTORS, Plan, Planned, Shape, Target};
 
-/// From a server's own end to its next start, where nothing keeps it down.
+/// The delay before restarting a server that exited, unless a fault keeps it down.
 const RESTART: Duration = Duration::from_millis(300);
-/// Between two looks at whether a server serves.
+/// The interval for polling whether a server serves.
 const LOOK: Duration = Duration::from_millis(50);
-/// A session that is opened to see whether that works, and how long it may take.
+/// The session timeout of a probe, and how long opening its session may take.
 const PROBE_MS: i32 = 1_000;
 const OPENS_WITHIN: Duration = Duration::from_millis(300);
-/// Of a moment with resets, and of one without.
+/// The length of a burst of connection resets, and the unit of the pause between bursts.
 const RESETS: Duration = Duration::from_millis(60);
-/// Storage failed while the server started, or was running, as its exit code says it.
+/// The exit codes for a storage failure at startup and at run time.
 const EXIT_STORAGE: [i32; 2] = [3, 5];
 /// Far longer than it takes a server to notice that a sync failed.
 const SYNC_FAILS_WITHIN: Duration = Duration::from_secs(5);
@@ -47,11 +47,11 @@ pub(crate) struct Conductor<'a> {
     pub(crate) disks: BTreeMap<u64, LoopDisk>,
     pub(crate) clocks: BTreeMap<u64, WallClock>,
     pub(crate) holders: Vec<Holder>,
-    /// What was done, for the history.
+    /// The injected faults, for the history.
     pub(crate) faults: Vec<Fault>,
-    /// Servers that ended and should not have, and what else is no fault of ours.
+    /// Unexpected server exits and other problems that no injected fault explains.
     pub(crate) wrong: Vec<String>,
-    /// How often something of each kind really happened.
+    /// How often each kind of fault actually occurred.
     pub(crate) happened: BTreeMap<&'static str, u64>,
     recorder: Recorder,
     clients_know: Disturbed,
@@ -60,28 +60,28 @@ pub(crate) struct Conductor<'a> {
     pending: VecDeque<Planned>,
     active: Vec<Active>,
     disturbed: BTreeSet<u64>,
-    /// Servers that have been told to end.
+    /// Servers that were sent SIGTERM.
     ending: BTreeSet<u64>,
-    /// When those are started that ended by themselves.
+    /// When to restart each server that exited on its own.
     restarts: BTreeMap<u64, Instant>,
-    /// Servers whose syncs may have failed until then, without our having seen them end.
+    /// Servers whose sync may have failed, with the time until which their exit is expected.
     may_fail: BTreeMap<u64, Instant>,
     looked: Instant,
 }
 
-/// A fault that is under way.
+/// An active fault.
 struct Active {
     act: Act,
     name: &'static str,
-    /// All that it is done to.
+    /// The servers that the fault is applied to.
     servers: BTreeSet<u64>,
-    /// Those whose clients may notice.
+    /// The servers whose clients may notice it.
     hit: BTreeSet<u64>,
     until: Instant,
     undo: Undo,
 }
 
-/// What there is to undo, by server.
+/// The effects of a fault that must be undone, by server.
 #[derive(Default)]
 struct Undo {
     down: BTreeSet<u64>,
@@ -92,13 +92,13 @@ struct Undo {
     full: BTreeSet<u64>,
     tracers: BTreeMap<u64, Process>,
     connections: BTreeMap<u64, Vec<TcpStream>>,
-    /// Ahead of the right time by so much, and so much more in each second, since then.
+    /// The clock offset in ms, the drift in ms per second, and when the drift began.
     clocks: BTreeMap<u64, (i64, i64, Instant)>,
-    /// Those that are yet to be restarted, of all in turn.
+    /// The servers that a rolling restart has yet to restart.
     to_restart: VecDeque<u64>,
-    /// When one is started or killed next, how often still, and whether it is the power that goes.
+    /// The time of the next toggle (a start, a kill or a link reset), and how many remain.
     toggles: Option<(Instant, u32)>,
-    /// One whose next sync fails.
+    /// The server whose next sync fails, and whether its power is cut afterwards.
     failing: Option<(u64, bool)>,
 }
 
@@ -132,8 +132,8 @@ impl<'a> Conductor<'a> {
         }
     }
 
-    /// Plays the plan to the end of its time. Faults may still be under way then. An error is nobody's fault
-    /// but this program's.
+    /// Runs the plan for its full duration; faults may still be active afterwards. An error is a
+    /// failure of the harness, not of the servers.
     pub(crate) fn play(&mut self) -> io::Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < self.plan.faults_last {
@@ -151,7 +151,7 @@ impl<'a> Conductor<'a> {
     /// Heals these servers, and the links between them, and leaves the rest as it is.
     pub(crate) fn heal(&mut self, servers: &BTreeSet<u64>) -> io::Result<()> {
         let all: BTreeSet<u64> = self.ensemble.ids().into_iter().collect();
-        // Those that are to be left as they are have no end of their own any more.
+        // Faults on the remaining servers no longer end on their own.
         let is_whole = *servers == all;
         let mut active = std::mem::take(&mut self.active);
         for fault in &mut active {
@@ -167,7 +167,7 @@ impl<'a> Conductor<'a> {
         self.set_weather()
     }
 
-    /// One look at everything.
+    /// Advances all faults and polls the servers once.
     pub(crate) fn step(&mut self) -> io::Result<()> {
         let now = Instant::now();
         let mut active = std::mem::take(&mut self.active);
@@ -188,7 +188,7 @@ impl<'a> Conductor<'a> {
         Ok(())
     }
 
-    /// Whether nothing is wrong with any server.
+    /// Returns whether no fault is active and no server is disturbed.
     pub(crate) fn is_settled(&self) -> bool {
         self.disturbed.is_empty() && self.active.is_empty()
     }
@@ -199,7 +199,7 @@ impl<'a> Conductor<'a> {
             return Ok(());
         };
         let hit = match act {
-            // Nobody may notice.
+            // Clients must not notice these faults.
             Act::Resets
             | Act::Destroyed
             | Act::ClockJump(_)
@@ -209,7 +209,7 @@ impl<'a> Conductor<'a> {
         };
         let from = self.recorder.now();
         self.disturb(&hit);
-        // To the checker, one that names no server concerns them all.
+        // The checker applies a fault that names no server to all of them.
         if !hit.is_empty() {
             self.note(name, &hit, from);
         }
@@ -227,7 +227,7 @@ impl<'a> Conductor<'a> {
         Ok(())
     }
 
-    /// Writes down that something has begun to happen to these servers.
+    /// Records the start of a fault on these servers.
     fn note(&mut self, what: &str, servers: &BTreeSet<u64>, from: Moment) {
         self.faults.push(Fault {
             what: what.to_owned(),
@@ -237,7 +237,7 @@ impl<'a> Conductor<'a> {
         });
     }
 
-    /// Whom an act hits; `None` if nobody can be hit now.
+    /// Chooses the servers that a fault hits, or returns `None` if none is available.
     fn choose(&mut self, act: Act, target: Target) -> Option<BTreeSet<u64>> {
         let free = self.free(act);
         let all = self.ensemble.ids();
@@ -261,7 +261,7 @@ impl<'a> Conductor<'a> {
         Some(chosen).filter(|chosen| !chosen.is_empty())
     }
 
-    /// Servers that an act may hit, beside the faults that are under way.
+    /// Returns the servers that a fault can hit without conflicting with an active one.
     fn free(&self, act: Act) -> BTreeSet<u64> {
         let takes_process = |act: Act| {
             matches!(
@@ -302,7 +302,7 @@ impl<'a> Conductor<'a> {
         free
     }
 
-    /// Who says that it leads; of two, one.
+    /// Returns a server that reports being the leader; the first, if several do.
     fn leader(&self) -> Option<u64> {
         let roles = self.ensemble.roles(&self.ensemble.awake());
         let mut roles = roles.into_iter();
@@ -310,7 +310,7 @@ impl<'a> Conductor<'a> {
         Some(leader.0)
     }
 
-    /// Any link, in one direction.
+    /// Picks a random directed link.
     fn link(&mut self) -> (u64, u64) {
         let all = self.ensemble.ids();
         let mut pair = all.choose_multiple(&mut self.rng, 2).copied();
@@ -421,7 +421,7 @@ impl<'a> Conductor<'a> {
                 for id in servers {
                     let address = self.ensemble.client_address(*id);
                     let limit = Duration::from_millis(200);
-                    // Some find nobody who accepts them any more, which is the point.
+                    // Some connections are no longer accepted, which is the intent.
                     let streams = (0..2 * DESCRIPTORS)
                         .map_while(|_| TcpStream::connect_timeout(&address, limit).ok())
                         .collect();
@@ -432,7 +432,7 @@ impl<'a> Conductor<'a> {
         Ok(())
     }
 
-    /// What goes on while a fault lasts.
+    /// Performs the periodic work of an active fault.
     fn advance(&mut self, fault: &mut Active, now: Instant) -> io::Result<()> {
         for (id, (ahead_ms, ms_per_s, since)) in &fault.undo.clocks {
             let gone_ms = i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX);
@@ -440,7 +440,7 @@ impl<'a> Conductor<'a> {
             clock.set_ahead_ms(ahead_ms + gone_ms * ms_per_s / 1_000)?;
         }
         for id in &fault.undo.full {
-            // A snapshot may free some of the log. Without power there is nothing to fill.
+            // A snapshot may free log space. Filling fails while the power is cut.
             let _ = self.disks[id].fill();
         }
         if let Some((at, left)) = fault.undo.toggles
@@ -483,8 +483,8 @@ impl<'a> Conductor<'a> {
 
     fn restart_in_turn(&mut self, fault: &mut Active, id: u64) -> io::Result<()> {
         match fault.undo.down.contains(&id) {
-            // It has ended, or is starting: for a moment its process is still the program that starts it,
-            // which SIGTERM would end.
+            // The server has exited or is starting. For a moment its process is still the launcher,
+            // which SIGTERM would kill.
             false if !self.ensemble.runs(id) || self.ensemble.role(id).is_none() => {}
             false => {
                 self.ensemble.signal(id, Signal::TERM)?;
@@ -508,14 +508,14 @@ impl<'a> Conductor<'a> {
         let undo = &mut fault.undo;
         undo.tracers.retain(|id, _| !servers.contains(id));
         if let Some((id, _)) = undo.failing.take_if(|(id, _)| servers.contains(id)) {
-            // Nothing was synced all the time, or just now.
+            // The server never synced during the fault, or did so only just now.
             self.may_fail.insert(id, Instant::now() + SYNC_FAILS_WITHIN);
             if let Some(count) = self.happened.get_mut(fault.name) {
                 *count -= 1;
             }
         }
         for (id, pid) in undo.frozen.extract_if(.., |id, _| servers.contains(id)) {
-            // Another process of the same server was never stopped.
+            // A restarted server is a new process, which was never frozen.
             if self.ensemble.pid(id) == pid {
                 self.ensemble.thaw(id)?;
             }
@@ -530,7 +530,7 @@ impl<'a> Conductor<'a> {
         for id in undo.full.extract_if(.., |id| servers.contains(id)) {
             self.disks[&id].free()?;
         }
-        // Links between these servers, and from clients to them, are as they should be.
+        // Heal the links between these servers, and those from clients to them.
         let is_healed = |id: &u64| *id == CLIENTS || servers.contains(id);
         undo.weather
             .retain(|(from, to, _)| !is_healed(from) || !is_healed(to));
@@ -547,7 +547,8 @@ impl<'a> Conductor<'a> {
         self.ensemble.spawn(id)
     }
 
-    /// All at the same moment; the power is back at once, and the servers are not.
+    /// Cuts the power of all these servers together. Power returns immediately, but the servers
+    /// stay down.
     fn cut_power(&mut self, servers: &BTreeSet<u64>) -> io::Result<()> {
         for id in servers {
             self.disks[id].cut_power()?;
@@ -573,7 +574,7 @@ impl<'a> Conductor<'a> {
             Shape::Apart => servers.contains(&from) != servers.contains(&to),
             Shape::Deaf => servers.contains(&to),
             Shape::Mute => servers.contains(&from),
-            // The one in the middle sees all; nobody else sees the other half.
+            // The middle server reaches all others; the two halves cannot reach each other.
             Shape::Bridge => {
                 let (from, to) = (position(from), position(to));
                 let middle = count / 2;
@@ -581,7 +582,7 @@ impl<'a> Conductor<'a> {
             }
             Shape::Ring => {
                 let apart = position(from).abs_diff(position(to));
-                // Of three each has two neighbours whatever is done.
+                // With three servers all are neighbours, so cut one direction of the ring.
                 match count {
                     ..=3 => (position(to) + 1) % count == position(from),
                     _ => apart != 1 && apart != count - 1,
@@ -593,7 +594,7 @@ impl<'a> Conductor<'a> {
         cut.map(|(from, to)| (from, to, Trouble::Cut)).collect()
     }
 
-    /// What all faults that are under way do to the links.
+    /// Applies the link faults of all active faults to the network.
     fn set_weather(&mut self) -> io::Result<()> {
         let troubles = self.active.iter().flat_map(|fault| &fault.undo.weather);
         let weather = troubles.copied().collect();
@@ -617,7 +618,7 @@ impl<'a> Conductor<'a> {
         self.clients_know.set(&self.disturbed);
     }
 
-    /// Says which servers are well again: nothing is done to them, and they say that they serve.
+    /// Marks servers as recovered once no fault affects them and they serve again.
     fn settle(&mut self) {
         if self.disturbed.is_empty() || self.looked.elapsed() < LOOK {
             return;
@@ -648,7 +649,7 @@ impl<'a> Conductor<'a> {
         }
     }
 
-    /// Starts those that have ended, and asks whether they had a reason.
+    /// Restarts servers that have exited, and checks whether each exit was expected.
     fn watch_exits(&mut self) -> io::Result<()> {
         for id in self.ensemble.ids() {
             if let Some(status) = self.ensemble.take_exit(id) {
@@ -690,8 +691,8 @@ impl<'a> Conductor<'a> {
     }
 }
 
-/// Whether a session can be opened, which takes a majority: a server whose links are good again still
-/// hears of nobody until the others' next attempts to send, and may give up on its clients until then.
+/// Returns whether a session can be opened, which requires a quorum. After its links heal, a server
+/// hears nothing until its peers retransmit, and may drop its clients in the meantime.
 fn serves(address: SocketAddr) -> bool {
     let open = || {
         let mut connection = Connection::dial_within(address, OPENS_WITHIN)?;
@@ -702,7 +703,7 @@ fn serves(address: SocketAddr) -> bool {
     open().unwrap_or(false)
 }
 
-/// All links, in each direction.
+/// Returns all directed links.
 fn links(all: &[u64]) -> impl Iterator<Item = (u64, u64)> {
     let each = all
         .iter()

@@ -1,9 +1,9 @@
-//! What a seed draws for one run: how many servers on which disks with which settings, which classes of
-//! faults there are, and when each fault begins.
+//! The plan that a seed generates for one run: servers, disks, settings, enabled fault classes and
+//! the start time of each fault.
 //!
-//! Swarm testing (Groce et al., ISSTA 2012): most classes are off in most runs, or everything averages
-//! out. Times and kinds are fixed here, before anything runs; who leads at the time, and so who is hit,
-//! is for the run to see.
+//! This is swarm testing (Groce et al., ISSTA 2012): most classes are off in most runs, because
+//! their effects would otherwise average out. Times and kinds are fixed in advance. Which server is
+//! hit depends on which one leads at run time.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,15 +15,16 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-/// How long faults begin in a run.
+/// The length of the phase in which faults begin.
 const FAULTS_MS: std::ops::Range<u64> = 7_000..12_000;
-/// And in one of the short form.
+/// The length of that phase in a short run.
 const SHORT_FAULTS_MS: u64 = 4_000;
-/// From one fault to the next; most last longer.
+/// The gap between the starts of two faults. Most faults last longer.
 const GAP_MS: std::ops::Range<u64> = 100..2_500;
-/// Small, so that it is filled soon; two or three segments and snapshots fit.
+/// Small enough to fill quickly; two or three segments and snapshots fit.
 const DISK_MIB: u64 = 64;
-/// Far more than a server with a few connections needs, and far fewer than a test can take.
+/// The file descriptor limit: far more than a server with a few connections needs, and far fewer
+/// than a test can open.
 pub(crate) const DESCRIPTORS: u32 = 160;
 
 quorate_checker::listed! {
@@ -49,7 +50,7 @@ quorate_checker::listed! {
 }
 
 impl Class {
-    /// Those that a run of seconds has time for, on any machine.
+    /// The classes that fit into a run of a few seconds on any machine.
     const SHORT: [Self; 5] = [
         Self::Kills,
         Self::PowerCuts,
@@ -59,7 +60,7 @@ impl Class {
     ];
 }
 
-/// Whom a fault hits.
+/// The servers that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Leader,
@@ -72,17 +73,18 @@ pub(crate) enum Target {
 /// Which links are cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// A minority, or the leader alone, is on the other side.
+    /// A minority, or just the leader, is partitioned from the rest.
     Apart,
-    /// It hears nobody.
+    /// The target receives nothing from its peers.
     Deaf,
-    /// Nobody hears it.
+    /// Peers receive nothing from the target.
     Mute,
     /// Two halves share one server.
     Bridge,
-    /// Everybody sees two neighbours, and of these one in one direction only where there are three.
+    /// Each server reaches only its two neighbours. With three servers, each link works in one
+    /// direction only.
     Ring,
-    /// Each direction of each link is cut or not.
+    /// Each direction of each link is cut at random.
     Random,
 }
 
@@ -90,41 +92,41 @@ pub(crate) enum Shape {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
     Kill,
-    /// Killed again while it starts, so many times.
+    /// Kills the server again during startup, this many times.
     KillLoop(u32),
     PowerCut,
     Pause,
-    /// All in turn, with SIGTERM.
+    /// Restarts all servers in turn, with SIGTERM.
     RollingRestart,
     Partition(Shape),
-    /// Connections are reset in both directions of one link, for a moment, again and again.
+    /// Resets the connections of one link in both directions, in repeated short bursts.
     Resets,
     /// Connections are destroyed on one side.
     Destroyed,
-    /// So many of a hundred packets get lost.
+    /// Drops this percentage of the packets between servers.
     Loss(u8),
-    /// No client reaches them; they reach each other.
+    /// Clients cannot reach the targets, but peers can.
     ClientsCut,
-    /// So many of a hundred packets of clients get lost.
+    /// Drops this percentage of the packets from clients.
     ClientsLoss(u8),
     FullDisk,
-    /// One sync fails; then the power is cut as well, or not.
+    /// One sync fails, optionally followed by a power cut.
     FailingSync {
         cuts_power: bool,
     },
-    /// Each takes so many milliseconds longer.
+    /// Delays each sync by this many milliseconds.
     SlowSyncs(u64),
-    /// By so many milliseconds.
+    /// Shifts the wall clock by this many milliseconds.
     ClockJump(i64),
-    /// It gains or loses so many milliseconds in each second.
+    /// The wall clock gains or loses this many milliseconds per second.
     ClockDrift(i64),
     Descriptors,
-    /// A process that holds a lock, or waits for it, stands still.
+    /// Pauses a process that holds or waits for a lock.
     PauseHolder,
 }
 
 impl Act {
-    /// As it is called in figures and histories.
+    /// Returns the name used in reports and histories.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -154,18 +156,18 @@ impl Act {
     }
 }
 
-/// An [`Act`], and when.
+/// An [`Act`] with its target and schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Planned {
-    /// Since the faults of the run began.
+    /// The offset from the start of the fault phase.
     pub(crate) at: Duration,
     pub(crate) act: Act,
     pub(crate) target: Target,
-    /// How long it lasts; some end earlier by themselves.
+    /// The duration. Some faults end earlier on their own.
     pub(crate) lasts: Duration,
 }
 
-/// All that a seed decides beforehand.
+/// Everything that a seed determines before the run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
@@ -173,8 +175,8 @@ pub(crate) struct Plan {
     pub(crate) file_system: FileSystem,
     pub(crate) disk_mib: u64,
     pub(crate) settings: Vec<(&'static str, String)>,
-    /// Whether the servers' logs say all that was ever done. If not, servers that were away for too long
-    /// are sent snapshots.
+    /// Whether the servers keep their entire log. If not, servers that fall too far behind are sent
+    /// snapshots.
     pub(crate) keeps_log: bool,
     pub(crate) classes: BTreeSet<Class>,
     pub(crate) acts: Vec<Planned>,
@@ -198,7 +200,7 @@ impl Plan {
             false => FileSystem::Ext4,
         };
         let mut settings = draw_settings(&mut rng);
-        // Without the log the order of all that was done has to be searched for, which takes its time.
+        // Without the log, the checker must search for the order of operations, which is slow.
         let keeps_log = rng.random_ratio(9, 10);
         if keeps_log {
             settings.push(("autopurge.purgeInterval", "0".to_owned()));
@@ -206,7 +208,7 @@ impl Plan {
         let mut acts = Vec::new();
         let mut at_ms = 0;
         let from: Vec<Class> = classes.iter().copied().collect();
-        // How dense they are is a choice of the seed, too.
+        // The seed also determines the density of faults.
         let gap_max = rng.random_range(GAP_MS.start * 5..GAP_MS.end);
         while at_ms < faults_ms {
             let class = one(&mut rng, &from);
@@ -268,14 +270,14 @@ fn draw_classes(rng: &mut StdRng, all: &[Class]) -> BTreeSet<Class> {
     loop {
         let drawn = all.iter().filter(|_| rng.random_ratio(3, 10));
         let drawn: BTreeSet<Class> = drawn.copied().collect();
-        // One alone shows less than two, and most bugs need no more than three.
+        // Combined faults find more than single ones, and most bugs need no more than three.
         if drawn.len() >= 2 {
             return drawn;
         }
     }
 }
 
-/// So small that snapshots, new segments and servers that are too far behind for the log are common.
+/// Draws limits small enough to make snapshots, new segments and snapshot catch-up common.
 fn draw_settings(rng: &mut StdRng) -> Vec<(&'static str, String)> {
     let mut settings = vec![("quorate.logSegmentBytes", (1 << 20).to_string())];
     if rng.random_ratio(3, 4) {
@@ -290,9 +292,9 @@ fn draw_settings(rng: &mut StdRng) -> Vec<(&'static str, String)> {
 
 fn draw_duration(rng: &mut StdRng, class: Class) -> u64 {
     match class {
-        // Down until then.
+        // How long the server stays down.
         Class::Kills | Class::PowerCuts => rng.random_range(10..3_000),
-        // Below and above an election and the shorter sessions.
+        // Both shorter and longer than an election and the short session timeouts.
         Class::Pauses | Class::Holders => one(rng, &[150, 400, 1_000, 4_000]),
         Class::Restarts | Class::KillLoops => rng.random_range(3_000..6_000),
         Class::Resets => rng.random_range(200..1_500),
@@ -347,7 +349,7 @@ fn one<T: Copy>(rng: &mut StdRng, of: &[T]) -> T {
     *of.choose(rng).expect("there are some")
 }
 
-/// Within a session's timeout, an hour, a day, a year; to either side.
+/// Clock jumps in both directions: less than a session timeout, an hour, a day and a year.
 const JUMPS_MS: [i64; 8] = [
     -365 * 86_400_000,
     -86_400_000,

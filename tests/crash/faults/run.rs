@@ -1,8 +1,8 @@
-//! One run, from the first start to the verdict, in a network of its own.
+//! One run, from startup to the verdict, in its own network.
 //!
-//! First everything may happen at once (safety). Then a random majority is healed and nobody else, and
-//! must make progress: a server that is frozen, cut off or half dead must not be able to prevent that.
-//! Then all are healed, and must become alike.
+//! First, faults overlap freely (safety). Then only a random majority is healed, and must make
+//! progress despite servers that are frozen, partitioned or half dead. Finally all servers are
+//! healed, and must converge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,34 +27,36 @@ use crate::conductor::Conductor;
 use crate::holders::{HOLDERS, Holder};
 use crate::plan::{Class, DESCRIPTORS, Plan};
 
-/// Of clients that stay with what they have; longer than any fault lasts.
+/// The session timeout of clients that keep their session; longer than any fault.
 const STEADY_MS: u64 = 40_000;
-/// Of clients that move, and leave sessions to expire: what they leave has to be waited for.
+/// The session timeouts of clients that move and abandon sessions. They are short because the run
+/// waits for those sessions to expire.
 const RESTLESS_MS: [u64; 3] = [800, 1_500, 3_000];
 const CLIENTS: usize = 8;
-/// Acknowledged before the first fault, or the machine is too busy for the run to say anything.
+/// Writes that must be acknowledged before the first fault. Otherwise the machine is too busy for a
+/// meaningful run.
 const WRITES_BEFORE: u64 = 50;
-/// What counts as progress.
+/// The number of acknowledged writes that counts as progress.
 const PROGRESS: u64 = 30;
-/// An election takes 0.15 to 0.3 s, and the servers that were killed start first; a majority must make
-/// progress within this, on a machine that has other things to do.
+/// The deadline for a healed majority to make progress on a busy machine. Killed servers must start
+/// first, and an election takes 0.15 to 0.3 s.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(20);
-/// For anything that must come about in the end.
+/// The timeout for anything that must happen eventually.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Between two acknowledged writes, on average: a run in which servers are down all the time says nothing
-/// about those that are not.
+/// The longest average gap between acknowledged writes. A run whose servers are always down proves
+/// nothing.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// A run has a dozen faults or so; some find nobody whom they can hit.
+/// The fewest faults in a meaningful run. A plan has about a dozen, and some find no target.
 const FAULTS_MIN: u64 = 2;
 
-/// What came of a run, for whoever started it.
+/// The outcome of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
     pub(crate) servers: u64,
     pub(crate) operations: usize,
-    /// Of these, writes that were acknowledged.
+    /// The acknowledged writes among those operations.
     pub(crate) writes: u64,
     pub(crate) leader_changes: u64,
     /// From the first fault to the end of the last.
@@ -67,12 +69,12 @@ pub(crate) struct Report {
     pub(crate) undecided: Vec<String>,
     pub(crate) tally: Tally,
     pub(crate) note: String,
-    /// Why the run says nothing, if it does.
+    /// The reason why the run proves nothing, if that is the case.
     pub(crate) vacuous: Option<String>,
 }
 
 impl Report {
-    /// Both as one: times are the longer ones.
+    /// Merges `other` into this report, keeping the longer recovery time.
     pub(crate) fn add(&mut self, other: Self) {
         self.operations += other.operations;
         self.writes += other.writes;
@@ -105,7 +107,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Plays the plan of `seed`; what is worth keeping is in `folder` afterwards.
+/// Runs the plan for `seed`, and leaves its artifacts in `folder`.
 pub(crate) fn run(seed: u64, is_short: bool, patience: u32, folder: &Path) -> io::Result<Report> {
     let entered = Instant::now();
     let plan = Plan::draw(seed, is_short);
@@ -179,7 +181,7 @@ pub(crate) fn run(seed: u64, is_short: bool, patience: u32, folder: &Path) -> io
     Ok(report)
 }
 
-/// What a run takes place on.
+/// The servers, disks and clocks of a run.
 struct Stage {
     ensemble: Ensemble,
     disks: BTreeMap<u64, LoopDisk>,
@@ -239,7 +241,7 @@ fn behaviour(number: usize, ids: &[u64], plan: &Plan) -> Behaviour {
     }
 }
 
-/// Returns what the holders of locks have seen.
+/// Runs the three phases, and returns the history that the lock holders recorded.
 fn play(
     conductor: &mut Conductor<'_>,
     clients: &mut Clients,
@@ -295,7 +297,7 @@ fn play(
     Ok(held)
 }
 
-/// Goes on until something is so, for so long; returns how long it took.
+/// Steps the conductor until `is_so` holds. Returns the time taken, or `None` after `limit`.
 fn wait(
     conductor: &mut Conductor<'_>,
     limit: Duration,
@@ -328,7 +330,7 @@ fn keep_data(ensemble: &mut Ensemble, folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// How many terms had a leader, but for the first.
+/// Counts the terms that had a leader, except the first.
 fn leader_changes(ensemble: &Ensemble) -> u64 {
     let logs = ensemble.ids().into_iter().map(|id| ensemble.log(id));
     let logs: String = logs.collect();

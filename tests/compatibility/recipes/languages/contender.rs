@@ -1,6 +1,6 @@
-//! One of those who want to enter: in a process of another language, or a task of this one.
+//! A contender for a recipe, which runs in another language's process or in a local task.
 //!
-//! All of them understand the commands of the tests and answer alike; `java/Contender.java` lists both.
+//! All contenders share the commands and responses that `java/Contender.java` lists.
 
 use std::pin::Pin;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
@@ -14,26 +14,26 @@ use super::referee::Referee;
 
 /// Far more than any step takes on a busy machine.
 pub(super) const STEP_LIMIT: Duration = Duration::from_secs(120);
-/// How long a round lasts inside, as in `Contender.java`.
+/// How long a round stays in the critical section, as in `Contender.java`.
 const INSIDE: Duration = Duration::from_millis(1);
 
-/// Where tests command a contender from. Its answers come in the order of its commands.
+/// A test's handle to a contender. Responses arrive in the order of the commands.
 pub(super) struct Contender {
     pub(super) name: String,
     tell: Box<dyn Fn(&str) + Send>,
     answers: Receiver<String>,
     opened: bool,
-    /// To leave in its place once it was killed.
+    /// Used to leave the critical section on behalf of a killed contender.
     referee: Referee,
 }
 
 impl Contender {
-    /// Tells it what to do, and does not wait for it.
+    /// Sends a command without waiting for the response.
     pub(super) fn command(&self, command: &str) {
         (self.tell)(command);
     }
 
-    /// Waits until it can be commanded.
+    /// Waits until the contender accepts commands.
     #[track_caller]
     pub(super) fn ready(&mut self) {
         if !std::mem::replace(&mut self.opened, true) {
@@ -41,7 +41,7 @@ impl Contender {
         }
     }
 
-    /// Its next answer.
+    /// Waits for the next response.
     #[track_caller]
     pub(super) fn answer(&mut self) -> String {
         self.ready();
@@ -52,7 +52,7 @@ impl Contender {
         }
     }
 
-    /// Its next answer, if there is one already.
+    /// Returns the next response, if it has already arrived.
     #[track_caller]
     pub(super) fn answer_so_far(&mut self) -> Option<String> {
         let answer = self.answers.try_recv();
@@ -67,14 +67,14 @@ impl Contender {
         assert_eq!(answer, expected, "{}", self.name);
     }
 
-    /// Commands, and waits for the answer.
+    /// Sends a command and asserts its response.
     #[track_caller]
     pub(super) fn must(&mut self, command: &str, expected: &str) {
         self.command(command);
         self.expect(expected);
     }
 
-    /// It was killed while it was inside, and cannot tell the referee.
+    /// Notifies the referee on behalf of a contender that was killed in the critical section.
     pub(super) fn has_died(&self) {
         self.referee.leave();
     }
@@ -82,16 +82,16 @@ impl Contender {
 
 pub(super) type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What a task of this process contends by: resolves when it has entered.
+/// A local contender's acquire function, which resolves on entering the critical section.
 pub(super) type Enter = Box<dyn Fn() -> Later<Result<Inside, String>> + Send + Sync>;
 
 pub(super) struct Inside {
-    /// Resolves when it has to leave before it wants to.
+    /// Resolves when the contender is forced to leave.
     pub(super) stopped: Later<String>,
     pub(super) leave: Later<Result<(), String>>,
 }
 
-/// Enters; what is to be said is a violation where somebody else is inside.
+/// Enters the critical section. The response reports a violation if another contender is inside.
 async fn enter(enter: &Enter, referee: &Referee) -> Result<(Inside, String), String> {
     let inside = enter().await?;
     let met = referee.enter().map_err(|error| error.to_string())?;
@@ -115,7 +115,7 @@ async fn rounds(by: &Enter, referee: &Referee, count: &str) -> Result<String, St
     Ok(format!("done {count}"))
 }
 
-/// A new one in a program, which is being opened.
+/// Creates a contender in `program`, without waiting for it to open.
 pub(super) fn in_program(program: &Program, name: &str, referee: Referee, open: &str) -> Contender {
     let (answers, input) = (program.listen(name), program.input(name));
     input.tell(open);
@@ -128,7 +128,7 @@ pub(super) fn in_program(program: &Program, name: &str, referee: Referee, open: 
     }
 }
 
-/// Starts one in a task of the current runtime, which obeys until nobody commands any more.
+/// Starts a contender in a task of the current runtime, which runs until the handle is dropped.
 pub(super) fn in_task(
     name: &str,
     referee: Referee,
@@ -142,7 +142,7 @@ pub(super) fn in_task(
         let client = builder.connect().await.unwrap();
         let by = recipe(&client);
         let mut inside: Option<Inside> = None;
-        // Nobody may be there to hear it once the test has failed.
+        // The receiver may be gone if the test has failed.
         let answer = |text: Result<String, String>| {
             drop(to.send(text.unwrap_or_else(|error| format!("failed {error}"))));
         };
@@ -184,7 +184,7 @@ pub(super) fn in_task(
     });
     Contender {
         name: name.to_owned(),
-        // A task that has ended is noticed by its missing answer.
+        // A task that has exited is detected by its missing response.
         tell: Box::new(move |command| drop(commands.send(command.to_owned()))),
         answers,
         opened: false,
