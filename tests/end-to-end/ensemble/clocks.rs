@@ -1,5 +1,5 @@
-//! The wall clock of one server jumps. Sessions live by another clock: nobody expires early or late, and
-//! nobody even loses a connection.
+//! One server's wall clock jumps. Sessions use a monotonic clock, so none expires early or late,
+//! and no client loses its connection.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -19,27 +19,27 @@ use quorate_tests::transcript::now_ms;
 use crate::ensemble::scene::{faults, ours};
 
 const HOUR_MS: i64 = 3_600_000;
-/// How long after a jump its effect may be looked for.
+/// How long after a jump its effect may be observed.
 const SOON_MS: i64 = 60_000;
-/// The session that dies.
+/// The timeout of the session that expires.
 const TIMEOUT_MS: i32 = 1_000;
 const TIMEOUT: Duration = Duration::from_millis(1_000);
 const SILENT: &str = "/silent";
-/// Written to see the leader's time.
+/// A znode whose `mtime` shows the leader's time.
 const CLOCK: &str = "/clock";
 
-/// The beginning of a line of a log that is written so far from now.
+/// Returns the timestamp prefix of a log line written `ahead_ms` from now.
 fn log_time(ahead_ms: i64) -> String {
     let time = format!("@{}", (now_ms().cast_signed() + ahead_ms) / 1_000);
     let date = succeed(isolated("date").args(["--utc", "--date", &time, "+%FT%T"]));
     date.unwrap().stdout.trim().to_owned()
 }
 
-/// Waits until a server writes the jumped time into its log, or the test would prove nothing.
+/// Waits until the server logs the shifted time. Without that, the test would prove nothing.
 fn sees_in_its_log(scene: &Scene, server: u64, ahead_ms: i64) {
     let times = log_time(ahead_ms)..log_time(ahead_ms + SOON_MS);
     until(|| {
-        // It says whose connection it ends, and why.
+        // An invalid frame makes the server log that it closed the connection.
         let mut nonsense = TcpStream::connect(scene.ensemble.address(server)).unwrap();
         nonsense.write_all(&[0x7f; 8]).unwrap();
         let log = scene.ensemble.log(server);
@@ -51,11 +51,11 @@ fn sees_in_its_log(scene: &Scene, server: u64, ahead_ms: i64) {
     });
 }
 
-/// The time of a write is the leader's, which on a busy machine may be another than it was.
+/// Checks a write's timestamp. It comes from the leader, which may change on a busy machine.
 fn sees_in_a_write(scene: &mut Scene, server: u64, ahead_ms: i64) {
     let address = scene.ensemble.address(server);
     let mut client = Connection::open(address, 20_000).unwrap();
-    // There already, the second time.
+    // The znode already exists on later calls.
     client.ask(&create(CLOCK, b"", PERSISTENT));
     until(|| {
         let expected_ms = if scene.leader() == server {
@@ -74,7 +74,8 @@ fn sees_in_a_write(scene: &mut Scene, server: u64, ahead_ms: i64) {
     });
 }
 
-/// A session whose client is gone expires, and not early. The hang deadline is far shorter than a jump.
+/// Checks that an abandoned session expires, and not early. The deadline is far shorter than a
+/// jump.
 fn expires_in_time(scene: &mut Scene, ahead_ms: i64) {
     let follower = scene.follower();
     let address = scene.ensemble.address(follower);
@@ -98,7 +99,7 @@ fn expires_in_time(scene: &mut Scene, ahead_ms: i64) {
 fn jump(choose: impl Fn(&mut Scene) -> u64) {
     let Some(mut ensemble) = ours(3) else { return };
     let library = shim::build(&ensemble.folder(1)).unwrap();
-    // All of them: nobody knows yet who will lead.
+    // Shim every server, because the leader is not known yet.
     let clocks = [1, 2, 3].map(|id| {
         let clock = WallClock::new(&ensemble.folder(id).join("clock")).unwrap();
         ensemble.launch(id).variables = clock.variables(&library);
@@ -119,11 +120,11 @@ fn jump(choose: impl Fn(&mut Scene) -> u64) {
 }
 
 #[test]
-fn a_leader_whose_clock_jumps_expires_nobody_early_and_keeps_nobody_alive() {
+fn leader_clock_jump_does_not_affect_session_expiry() {
     jump(Scene::leader);
 }
 
 #[test]
-fn a_follower_whose_clock_jumps_expires_nobody_early_and_keeps_nobody_alive() {
+fn follower_clock_jump_does_not_affect_session_expiry() {
     jump(Scene::follower);
 }

@@ -1,6 +1,6 @@
-//! One server's disk is full: it says so, sends its clients to the others and holds nobody
-//! else up. A leader hands over at once. With space it takes part again, by itself or when it
-//! is started again.
+//! A server with a full disk reports it, sends its clients to its peers and does not block the
+//! ensemble. A leader hands over immediately. Once space is free, the server rejoins, automatically
+//! or after a restart.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -15,25 +15,25 @@ use rand::Rng;
 
 use crate::ensemble::scene::{faults, ours, wait_for_line};
 
-/// Of each server: more than a test writes between two snapshots.
+/// Each server's disk size: more than a test writes between two snapshots.
 const DISK_MIB: u32 = 160;
-/// Small segments: the one in use and the next one are filled soon.
+/// Small segments, so that the current and the next one fill quickly.
 const SEGMENT: (&str, &str) = ("quorate.logSegmentBytes", "1048576");
-/// Many snapshots, or the others' disks would be full as well some day.
+/// Frequent snapshots, so that the other servers' disks do not fill up too.
 const SNAPSHOT: (&str, &str) = ("quorate.snapshotLogBytes", "8388608");
-/// What a server says whose disk is full. A follower that has fallen behind may be sent a snapshot, and
-/// finds that there is no room for that.
+/// Logged by a server with a full disk, including a lagging follower that has no space for a
+/// snapshot from the leader.
 const SAYS_SO: &str = "No space left on device";
-/// What its log says. Its snapshots may need the space earlier than that.
+/// Logged when the Raft log runs out of space. Snapshots may run out earlier.
 const LOG_SAYS_SO: &str = "no disk space for the next log segment";
 const FILLER: &str = "/filler";
 const FILLER_BYTES: usize = 500 << 10;
-/// What the others go on to write: more than a server takes into memory that it cannot put on disk.
+/// The number of further writes: more than a server buffers in memory while its disk is full.
 const FILLERS: u32 = 80;
 
 type Disks = BTreeMap<u64, SmallDisk>;
 
-/// Every server has a small disk, so that it does not matter who leads; `None` against ZooKeeper.
+/// Gives every server a small disk, so that any of them may lead. Returns `None` for ZooKeeper.
 fn on_small_disks() -> Option<(Ensemble, Disks)> {
     let mut ensemble = ours(3)?
         .with(SEGMENT.0, SEGMENT.1)
@@ -49,7 +49,7 @@ fn on_small_disks() -> Option<(Ensemble, Disks)> {
     Some((ensemble, disks))
 }
 
-/// Writes through any of `through` until `is_enough`, which is asked before each write.
+/// Writes through any of `through` until `is_enough`, which is checked before each write.
 fn fill_log(scene: &Scene, through: &[u64], mut is_enough: impl FnMut(&Scene) -> bool) {
     let deadline = Instant::now() + PATIENCE;
     let mut through = through.iter().cycle();
@@ -60,7 +60,7 @@ fn fill_log(scene: &Scene, through: &[u64], mut is_enough: impl FnMut(&Scene) ->
         client = client.or_else(|| {
             let address = scene.ensemble.address(*through.next()?);
             let mut client = Connection::open(address, 10_000).ok()?;
-            // There already, the second time.
+            // The znode already exists on later attempts.
             let _ = client.call(&create(FILLER, b"", PERSISTENT));
             Some(client)
         });
@@ -68,7 +68,7 @@ fn fill_log(scene: &Scene, through: &[u64], mut is_enough: impl FnMut(&Scene) ->
     }
 }
 
-/// How often a server has said this.
+/// Counts the occurrences of `words` in a server's log.
 fn said(scene: &Scene, id: u64, words: &str) -> usize {
     scene.ensemble.log(id).matches(words).count()
 }
@@ -83,7 +83,7 @@ fn fill_up(choose: impl Fn(&mut Scene) -> u64) {
         let words = if led { LOG_SAYS_SO } else { SAYS_SO };
         let said_before = said(scene, full, words);
         scene.disturb(&[full]);
-        // Again and again: a snapshot may free some of the log.
+        // Refill repeatedly, because a snapshot may free log space.
         let fill = || disks[&full].fill().unwrap();
         let others = scene.ensemble.others(full);
         fill_log(scene, &others, |scene| {
@@ -134,7 +134,7 @@ fn a_full_disk_of_the_leader_has_another_lead() {
     fill_up(Scene::leader);
 }
 
-/// Two servers are well, so nobody has to wait for the third.
+/// Two servers are healthy, so no client has to wait for the third.
 #[test]
 #[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn the_clients_of_a_server_with_a_full_disk_are_served_by_the_others() {
@@ -152,7 +152,7 @@ fn the_clients_of_a_server_with_a_full_disk_are_served_by_the_others() {
         disks[&full].fill().unwrap();
         let written = filler.ask(&set_data(FILLER, &[b'x'; FILLER_BYTES], -1));
         assert_eq!(written.code(), 0);
-        // It is moved between two requests, and none is refused.
+        // The client is disconnected between two requests, and no request is rejected.
         match client.call(&set_data("/mine", b"x", -1)) {
             Ok(reply) => {
                 assert_eq!(reply.code(), 0);
@@ -171,7 +171,7 @@ fn the_clients_of_a_server_with_a_full_disk_are_served_by_the_others() {
     until(|| Connection::open(ensemble.address(full), 20_000).map(drop));
 }
 
-/// Writes and new sessions are refused, nobody expires, and all goes on by itself.
+/// Writes and new sessions are rejected, no session expires, and service resumes automatically.
 #[test]
 #[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn full_disks_everywhere_lose_nothing_and_nobody() {
@@ -183,9 +183,9 @@ fn full_disks_everywhere_lose_nothing_and_nobody() {
         let say_so = |scene: &Scene| all.iter().map(|id| said(scene, *id, SAYS_SO)).collect();
         let before: Vec<usize> = say_so(scene);
         scene.disturb(&all);
-        // Without a majority the last one may never get so far.
+        // Without a quorum, the last server may never run out of space.
         fill_log(scene, &all, |scene| {
-            // A snapshot may free some of the log.
+            // A snapshot may free log space.
             disks.values().for_each(|disk| disk.fill().unwrap());
             let now: Vec<usize> = say_so(scene);
             now.iter()
@@ -194,7 +194,7 @@ fn full_disks_everywhere_lose_nothing_and_nobody() {
                 .count()
                 >= 2
         });
-        // It is the fault itself that has to last: longer than the sessions of some.
+        // The fault must outlast the shorter session timeouts.
         thread::sleep(RESTLESS + Duration::from_millis(500));
         disks.values().for_each(|disk| disk.free().unwrap());
     });

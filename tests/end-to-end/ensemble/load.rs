@@ -1,5 +1,5 @@
-//! Clients that try again, as services do: whatever is done to the servers, such a client is told of no error,
-//! keeps its session, and finds all that was acknowledged.
+//! Background load from clients that retry, as real services do. Whatever happens to the servers,
+//! such a client sees no error, keeps its session and finds every acknowledged write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use quorate_tests::ensemble::PATIENCE;
 use quorate_tests::this_test::say;
 
 const CLIENTS: usize = 3;
-/// Longer than any server is away.
+/// Longer than any server's downtime.
 const SESSION: Duration = Duration::from_secs(40);
-/// Between two writes of a client: the servers need the processor, too.
+/// The pause between a client's writes, which leaves CPU time for the servers.
 const PAUSE: Duration = Duration::from_millis(5);
 const FOLDER: &str = "/load";
 
-/// Clients at work.
+/// A set of running clients.
 pub(crate) struct Load {
     is_over: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     clients: Vec<JoinHandle<Result<Seen, Error>>>,
 }
 
-/// What one client was told.
+/// The acknowledged writes of one client.
 struct Seen {
-    /// The znodes that it has made. The first goes with the session.
+    /// The znodes that the client created. The first is ephemeral.
     told: Vec<String>,
-    /// Keeps the session until all has been looked at.
+    /// Keeps the session alive until the checks are done.
     client: Client,
 }
 
 impl Load {
-    /// Clients of the servers in `connect_string`, which may name some that are to come.
+    /// Starts the clients. `connect_string` may name servers that do not run yet.
     pub(crate) fn start(connect_string: &str) -> Self {
         Self::start_with(connect_string, None)
     }
@@ -60,7 +60,7 @@ impl Load {
         }
     }
 
-    /// Waits until so many more writes are acknowledged.
+    /// Waits until `more` further writes are acknowledged.
     pub(crate) fn writes(&self, more: u64) {
         let deadline = Instant::now() + PATIENCE;
         let target = self.acknowledged.load(Ordering::SeqCst) + more;
@@ -72,7 +72,7 @@ impl Load {
         }
     }
 
-    /// Ends the clients, and looks for what each was told.
+    /// Stops the clients, and checks that every acknowledged znode exists.
     pub(crate) fn end(mut self) {
         self.is_over.store(true, Ordering::SeqCst);
         let ended = std::mem::take(&mut self.clients);

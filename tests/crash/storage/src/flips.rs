@@ -1,10 +1,10 @@
-//! Every bit of a sample data directory flipped, one at a time; every file cut at every length; every
-//! sector lost.
+//! Damages a sample data directory: flips every bit, truncates every file at every length and
+//! zeroes every sector, one at a time.
 //!
-//! A start must then do one of two things: refuse and name the file, or find exactly what it would have
-//! found. It must not panic, nor take its time. There is one exception, which the log's format has and
-//! names: a whole sector of the very last batch that turns to zeros, as if it had never been written,
-//! where the log had no time to seal itself; then exactly that batch may be missing.
+//! Startup must then either fail and name the file, or recover exactly the undamaged state. It must
+//! not panic or be slow. The log format documents one exception: if the log was not sealed and a
+//! whole sector of the last batch is zeroed, as if never written, exactly that batch may be
+//! missing.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -21,13 +21,13 @@ use crate::recording::RecordingDisk;
 use crate::start::{folder, judge, replay_committed, start};
 use crate::workload::{Violation, go_on, live};
 
-/// A start of so small a directory takes a fraction of a millisecond; this is for a machine that has
-/// other things to do.
+/// The startup timeout. Startup on so small a directory takes under a millisecond; the margin is
+/// for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Files up to this length are cut at every byte, longer ones at every sector.
+/// Files up to this length are truncated at every byte, longer ones at every sector.
 const SHORT: usize = 4096;
 
-/// The outcome.
+/// The counts and violations of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// All flips, cuts and lost sectors of the sample, including those that this run has skipped.
@@ -39,36 +39,36 @@ pub struct Outcome {
     pub flips: u64,
     pub cuts: u64,
     pub lost_sectors: u64,
-    /// Starts that were refused, with the name of the file.
+    /// Startups that failed and named the damaged file.
     pub refused: u64,
-    /// Starts that found what was there before.
+    /// Startups that recovered the undamaged state.
     pub harmless: u64,
-    /// Starts without the last batch, after a lost sector of it.
+    /// Startups that lacked the last batch after one of its sectors was lost.
     pub without_last_batch: u64,
     pub violations: Vec<Violation>,
 }
 
-/// Which bits and places are tried: one in so many of each.
+/// The parameters of a run. One in `one_in` bits is tried.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
     pub seed: u64,
     pub operations: u64,
     pub one_in: usize,
-    /// So many violations are told before it gives up.
+    /// The run stops after this many violations.
     pub violations_max: usize,
 }
 
-/// Everything that must be the same.
+/// The recovered state, which damage must not change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Found {
     log: LogState,
     entries: u64,
-    /// After all that is known to be committed.
+    /// The state digest after applying all entries known to be committed.
     digest: u64,
     identity: Option<Identity>,
 }
 
-/// Must run on a simulated host.
+/// Tries all cases. Must run on a simulated host.
 pub async fn run(sample: Sample) -> Outcome {
     run_part(sample, |_| true).await
 }
@@ -106,8 +106,8 @@ pub async fn run_part(sample: Sample, is_wanted: impl Fn(usize) -> bool + Sync) 
     outcome
 }
 
-/// Lives, and adds an entry that is mostly zeros, which must not pass for free space. Returns what is left of a
-/// server that is killed after that, and of one that is stopped in order.
+/// Runs the workload and appends an entry of mostly zeros, which must not be mistaken for free
+/// space. Returns the disk images after a kill and after a clean shutdown.
 async fn leave(sample: Sample) -> Result<[(&'static str, Image); 2], Violation> {
     let life = live(sample.seed, sample.operations, None).await?;
     let disk = RecordingDisk::new(&life.image, life.window, false);
@@ -202,11 +202,11 @@ impl Flipper<'_> {
                 self.expected
             )),
         }
-        // The log's workers end.
+        // Let the log's workers exit.
         tokio::task::yield_now().await;
     }
 
-    /// Whether that was found which there is without the last batch.
+    /// Returns whether `found` equals the state recovered without the last batch.
     fn is_without_last(&self, found: &Found) -> bool {
         let mut without = self.image.clone();
         if let Some(contents) = without.get_mut(&self.last.path) {
@@ -216,11 +216,12 @@ impl Flipper<'_> {
     }
 }
 
-/// Starts, and applies what is known to be committed, from wherever the snapshot ends. A start may be refused.
+/// Starts from `image` and replays the committed entries after the snapshot. The inner error is a
+/// refusal to start, which is allowed.
 ///
 /// # Errors
 ///
-/// [`Violation`]: it does what no start may do.
+/// [`Violation`]: startup panicked, took too long or could not replay the log.
 fn find(image: &Image) -> Result<Result<Found, StorageError>, Violation> {
     let disk = Arc::new(RecordingDisk::new(image, Window::default(), false));
     let began = Instant::now();
@@ -241,7 +242,7 @@ fn find(image: &Image) -> Result<Result<Found, StorageError>, Violation> {
     }))
 }
 
-/// Where the batch is that was written last.
+/// The location of the last batch written.
 #[derive(Debug, Default)]
 struct LastBatch {
     path: PathBuf,

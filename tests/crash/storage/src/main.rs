@@ -1,5 +1,5 @@
-//! `quorate-proof`: one proof a command, one line a proof, and an exit code that says whether it
-//! holds.
+//! `quorate-proof`: each subcommand runs one storage proof, prints a one-line result and exits with
+//! 0 if the proof holds.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use quorate_checker::{Figure, Progress};
 use quorate_proof::points::{self, Plan};
 use quorate_proof::{flips, host};
 
-/// A bug has many faces.
+/// The limit on reported violations, because one bug can cause many.
 const VIOLATIONS_MAX: usize = 20;
 
 #[derive(Parser)]
@@ -95,7 +95,7 @@ fn main() -> ExitCode {
     for violation in &violations {
         complain(violation);
     }
-    // Nobody to tell if nobody reads.
+    // A closed standard output leaves nowhere to report the error.
     let _ = writeln!(std::io::stdout(), "{figure}");
     if let Some(file) = cli.record
         && let Err(error) = figure.record(&file)

@@ -1,9 +1,9 @@
-//! The states in which a log and its snapshots may be found, worked out from what was asked for.
+//! Derives the valid recovered states of a log and its snapshots from the requested changes.
 //!
-//! The log is one stream: whatever is found must be what it was after some change that was asked for,
-//! not before the last one of which somebody was told that it is durable. So a vote never goes back,
-//! nothing acknowledged is missing, and what was dropped does not come back. A state of the log is kept
-//! as a few numbers: a hash that chains all entries from the first one on stands for the entries.
+//! The log is one stream. The recovered state must be the state after some requested change, no
+//! earlier than the last one reported as durable. So a vote never goes back, nothing acknowledged
+//! is missing, and dropped entries do not return. A log state is stored as a few numbers, with a
+//! hash chain over all entries in place of the entries.
 
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -19,13 +19,13 @@ pub struct Moment {
     pub vote: Option<SavedVote>,
     pub purged: Option<EntryId>,
     pub last: Option<EntryId>,
-    /// Of all entries up to the last purged one.
+    /// The hash chain up to the last purged entry.
     pub chain_purged: u64,
-    /// Of all entries up to the last one.
+    /// The hash chain up to the last entry.
     pub chain: u64,
 }
 
-/// The hash of a chain with one more entry.
+/// Extends a hash chain by one entry.
 pub fn link(chain: u64, entry: &LogEntry) -> u64 {
     let mut hasher = DefaultHasher::new();
     (chain, entry.id, entry.kind, &entry.payload).hash(&mut hasher);
@@ -36,34 +36,34 @@ pub fn link(chain: u64, entry: &LogEntry) -> u64 {
 #[derive(Clone, Debug)]
 pub struct Committed {
     pub entry: LogEntry,
-    /// Of the state after it.
+    /// The state digest after applying the entry.
     pub digest: u64,
 }
 
-/// All that was ever asked for.
+/// The history of all requested changes.
 #[derive(Clone, Debug)]
 pub struct Oracle {
-    /// In order. After a restart the one that was found comes again.
+    /// The log states in order. After a restart, the recovered state is repeated.
     pub moments: Vec<Moment>,
-    /// From index 0 on.
+    /// The committed entries, from index 0.
     pub committed: Vec<Committed>,
 }
 
-/// The states that may be found at one place of the recording.
+/// The states that may be recovered after a crash at one point of the recording.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Window {
     pub initialized: bool,
-    /// The first and the last of the moments that may be found.
+    /// The first and the last of the moments that may be recovered.
     pub first: usize,
     pub last: usize,
-    /// The newest snapshot that counts.
+    /// The index of the newest completed snapshot.
     pub snapshot: Option<u64>,
-    /// The highest index that the log was told is committed.
+    /// The highest index reported to the log as committed.
     pub committed: Option<u64>,
 }
 
 impl Window {
-    /// Takes in what is known from here on.
+    /// Updates the window with a note from the recording.
     pub fn note(&mut self, note: Note) {
         match note {
             Note::Initialized => self.initialized = true,
@@ -86,17 +86,17 @@ impl Default for Oracle {
 }
 
 impl Oracle {
-    /// The digest of the state after a committed entry; `None` if no such entry is.
+    /// Returns the state digest after a committed entry, or `None` if `id` is not committed.
     pub fn digest_after(&self, id: EntryId) -> Option<u64> {
         let committed = self.committed.get(place(id.index))?;
         (committed.entry.id == id).then_some(committed.digest)
     }
 
-    /// Which moment it is that was found: the first that it can be.
+    /// Returns the first moment in `window` that matches the recovered log.
     ///
     /// # Errors
     ///
-    /// The state that was found instead.
+    /// Describes the differences if no moment matches.
     pub fn recognise(
         &self,
         window: &Window,

@@ -1,8 +1,9 @@
-//! A power cut at every change that a life makes to the disk, and a start from what is left.
+//! Simulates a power cut at every disk change of a workload, and checks the recovery.
 //!
-//! The life is lived once and recorded. At each place of the recording, `crash_disk` makes disks as a
-//! power cut there may leave them; each is started from, with the code of a server's start, and judged. Some
-//! of these starts are recorded in their turn, with what a server does first, and cut at some place, too.
+//! The workload runs once and is recorded. At each point of the recording, `crash_disk` builds
+//! disks that a power cut could leave. The server's startup code runs on each, and the result is
+//! checked. Some of these startups are themselves recorded, along with the server's first writes,
+//! and cut again.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,15 +18,15 @@ use crate::recording::{Fault, Op, RecordingDisk};
 use crate::start::{judge, start};
 use crate::workload::{DEEDS, Life, Tally, Violation, go_on, live};
 
-/// One start in so many is recorded and cut in its turn.
+/// One in this many startups is itself recorded and cut.
 const NESTED_ONE_IN: u32 = 8;
-/// So many cuts are made of a recorded start.
+/// The number of power cuts for each recorded startup.
 const NESTED_CUTS: usize = 3;
-/// How deep cuts are made into starts after cuts.
+/// The maximum nesting depth of power cuts during recovery.
 const DEPTH_MAX: u32 = 2;
-/// At a place where nothing that matters is unsynced, more ways add nothing.
+/// The number of states tried at a point where nothing relevant is unsynced; more add nothing.
 const DULL_STATES_MAX: usize = 3;
-/// Rounds over the recording after which no more states are looked for.
+/// The maximum number of passes over the recording.
 const ROUNDS_MAX: usize = 10_000;
 
 /// The size of a proof.
@@ -33,27 +34,27 @@ const ROUNDS_MAX: usize = 10_000;
 pub struct Plan {
     pub seed: u64,
     pub operations: u64,
-    /// Disks to start from, at least; every change of the life is cut at whatever this says.
+    /// The minimum number of disk states to start from. Every change is cut regardless.
     pub states: u64,
-    /// How many lives with a failing sync, of a file and of a folder, and with a wrong write to a
-    /// snapshot; `None` is one for every one there is.
+    /// The number of runs for each kind of fault: a failed file sync, a failed directory sync and a
+    /// corrupted snapshot write. `None` tries every occurrence.
     pub failing_syncs: Option<u64>,
-    /// So many violations are told before it gives up; a bug has many faces.
+    /// The proof stops after this many violations, because one bug can cause many.
     pub violations_max: usize,
 }
 
-/// The outcome.
+/// The counts and violations of a proof.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Changes of the life, all of them cut at.
+    /// The workload's disk changes, each of which was a crash point.
     pub points: u64,
-    /// Disks started from, starts within starts included.
+    /// The disk states started from, including nested ones.
     pub states: u64,
-    /// Of these, after a cut during or after a start.
+    /// The states among those that come from a cut during or after a startup.
     pub nested: u64,
-    /// Starts refused on disks that are worse than a start promises to cope with.
+    /// Startups refused on disks with damage beyond what recovery guarantees to handle.
     pub refused_beyond: u64,
-    /// Lives with a failing sync, or with a snapshot that was written wrong.
+    /// Runs with a failed sync or a corrupted snapshot write.
     pub faults: u64,
     pub violations: Vec<Violation>,
     pub tally: Tally,
@@ -61,7 +62,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Nothing yet.
+    /// Creates an empty outcome.
     pub fn new(plan: &Plan) -> Self {
         Self {
             violations_max: plan.violations_max,
@@ -80,7 +81,7 @@ impl Outcome {
     }
 }
 
-/// Lives, and cuts. Must run on a simulated host.
+/// Runs the workload and tries its crash points. Must run on a simulated host.
 pub async fn run(plan: Plan) -> Outcome {
     let mut outcome = Outcome::new(&plan);
     let life = match live(plan.seed, plan.operations, None).await {
@@ -123,18 +124,18 @@ struct Cutter<'o> {
     outcome: &'o mut Outcome,
 }
 
-/// Where a cut was made.
+/// The position of a power cut.
 struct Place {
-    /// For whoever looks into a violation.
+    /// How the cut was reached, for violation messages.
     trail: String,
     window: Window,
-    /// How many starts were cut before.
+    /// The number of enclosing startups that were cut.
     depth: u32,
 }
 
 impl Cutter<'_> {
-    /// One round over the recording. The first tries at each place what is sure to be telling: nothing
-    /// unsynced left, everything left, and one way in between.
+    /// Makes one pass over the recording. The first pass tries the most revealing cases at each
+    /// point: all unsynced data lost, all of it kept, and one mix.
     async fn cut_everywhere(
         &mut self,
         life: &Life,
@@ -182,7 +183,7 @@ impl Cutter<'_> {
         }
     }
 
-    /// Starts from what a cut has left, and cuts some of these starts in their turn.
+    /// Starts from the disk that a cut has left, and sometimes cuts that startup too.
     async fn try_start(&mut self, cut: &Cut, oracle: &Oracle, place: &Place) {
         let is_recorded =
             place.depth < DEPTH_MAX && self.random.random_range(0..NESTED_ONE_IN) == 0;
@@ -199,8 +200,8 @@ impl Cutter<'_> {
         }
     }
 
-    /// Starts, judges what is found, and has the server go on, if it shall. Returns all that was then
-    /// asked for.
+    /// Starts and checks the recovered state. If `goes_on`, also resumes writing and returns the
+    /// updated oracle.
     async fn start(
         &mut self,
         disk: &RecordingDisk,
@@ -230,7 +231,7 @@ impl Cutter<'_> {
         })
     }
 
-    /// Cuts a start that was recorded, at some place.
+    /// Cuts a recorded startup at a random point.
     async fn cut_start(
         &mut self,
         mut crashed: CrashDisk,
@@ -241,7 +242,7 @@ impl Cutter<'_> {
     ) {
         let changes = ops.iter().enumerate().filter(|(_, op)| op.is_change());
         let changes: Vec<usize> = changes.map(|(at, _)| at).collect();
-        // The last place is after everything.
+        // The last point is after all changes.
         let number = self.random.random_range(0..=changes.len());
         let at = changes.get(number).copied().unwrap_or(ops.len());
         let mut window = started.window;
@@ -262,8 +263,8 @@ impl Cutter<'_> {
     }
 }
 
-/// Lives in which a sync fails, or a snapshot is written wrong, up to the failure; then a start with
-/// what the page cache shows, and a power cut after that.
+/// Runs workloads up to a failed sync or a corrupted snapshot write, then restarts from the page
+/// cache and cuts the power.
 pub async fn run_faults(plan: Plan, outcome: &mut Outcome) {
     let risks = match live(plan.seed, plan.operations, None).await {
         Ok(life) => life.risks,
@@ -303,11 +304,11 @@ async fn run_fault(plan: Plan, fault: Fault, outcome: &mut Outcome) {
         window: life.window,
         depth,
     };
-    // The power goes, before anybody has started anything.
+    // Either the power fails before any restart.
     let cut = crashed.cut(0, &mut cutter.random);
     let dark = place("the power goes", 0);
     cutter.try_start(&cut, &life.oracle, &dark).await;
-    // Or the server is started again, on what the cache shows, and the power goes after that.
+    // Or the server restarts from the page cache, and the power fails after that.
     let disk = RecordingDisk::resumed(crashed.clone(), life.window, true);
     let again = place("it is started again", DEPTH_MAX);
     let went_on = cutter.start(&disk, &life.oracle, &again, false, true);

@@ -1,10 +1,9 @@
-//! A disk in memory that writes down every change, in order, so that a power cut can be tried at each
-//! of them afterwards.
+//! An in-memory disk that records every change in order, so that a power cut can later be simulated
+//! at each one.
 //!
-//! Reads see every write at once, as a page cache shows them. What a power cut leaves is not decided
-//! here but in `crash_disk`, from the recording. Between the changes stand notes: what whoever uses the disk had
-//! been told by then. One fault can be asked for: a sync that fails, or a write that reaches the
-//! disk with a flipped bit.
+//! Reads see every write immediately, as with a page cache. `crash_disk` derives from the recording
+//! what a power cut leaves. Notes between the changes record what the disk's user knew at that
+//! point. One fault can be injected: a failed sync, or a write with a flipped bit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,7 +18,7 @@ use quorate_server::storage::file::{Disk, File, Room};
 use crate::crash_disk::{CrashDisk, Image, place};
 use crate::oracle::Window;
 
-/// One change, or what was known between two.
+/// A disk change, or a note between two changes.
 #[derive(Clone, Debug)]
 pub enum Op {
     Create { path: PathBuf, inode: u64 },
@@ -33,44 +32,44 @@ pub enum Op {
 }
 
 impl Op {
-    /// Whether the disk was asked to do something.
+    /// Returns true for a disk change, and false for a note.
     pub fn is_change(&self) -> bool {
         !matches!(self, Self::Note(_))
     }
 }
 
-/// Something known, or asked for, at a place of the recording. Numbers are those of the oracle's states of
-/// the log.
+/// A fact or a request at one point of the recording. The `usize` values index the oracle's log
+/// states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// The folders are this server's for good.
+    /// The directories are durably initialized for this server.
     Initialized,
-    /// The log was asked for changes up to this state.
+    /// Changes up to this state were requested.
     Asked(usize),
-    /// It has said that all up to this state is durable.
+    /// The log has reported all changes up to this state as durable.
     Durable(usize),
-    /// A start has found this state, and whoever started goes by it.
+    /// A startup recovered this state, and the server relies on it.
     Found(usize),
-    /// A snapshot up to this index counts.
+    /// A snapshot up to this index is complete.
     Snapshot(u64),
-    /// The log was told that entries up to this index are committed.
+    /// Entries up to this index were reported to the log as committed.
     Committed(u64),
 }
 
-/// What can go wrong.
+/// A kind of fault that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Risk {
     /// The sync of a file fails.
     Sync,
     FolderSync,
-    /// A write to a snapshot brings a flipped bit to the disk.
+    /// A snapshot write reaches the disk with a flipped bit.
     SnapshotWrite,
 }
 
-/// What goes wrong, and which time, from 1.
+/// A kind of fault, and the occurrence (from 1) at which it is injected.
 pub type Fault = (Risk, u64);
 
-/// A disk. Clones share it.
+/// A recording disk. Clones share its state.
 #[derive(Clone)]
 pub struct RecordingDisk {
     recording: Arc<Mutex<Recording>>,
@@ -90,7 +89,7 @@ struct Recording {
     ops: Vec<Op>,
     window: Window,
     fault: Option<Fault>,
-    /// How often each could have gone wrong.
+    /// The number of opportunities for each kind of fault so far.
     risks: BTreeMap<Risk, u64>,
     snapshot_inodes: BTreeSet<u64>,
 }
@@ -102,12 +101,12 @@ struct RecordingFile {
 }
 
 impl RecordingDisk {
-    /// A disk that holds these files. It writes down what is done to it, if it `records`.
+    /// Creates a disk with these files, which records its changes if `records` is set.
     pub fn new(image: &Image, window: Window, records: bool) -> Self {
         Self::resumed(CrashDisk::of(image), window, records)
     }
 
-    /// The same disk for another process: what reads show is there, and inodes keep their numbers.
+    /// Reopens a disk for a new process, keeping its cached contents and inode numbers.
     pub fn resumed(files: CrashDisk, window: Window, records: bool) -> Self {
         let folders = files
             .names()
@@ -129,24 +128,24 @@ impl RecordingDisk {
         self.recording.lock().fault = fault;
     }
 
-    /// Notes what is known by now.
+    /// Adds a note at the current point of the recording.
     pub fn note(&self, note: Note) {
         let mut recording = self.recording.lock();
         recording.window.note(note);
         recording.change(Op::Note(note));
     }
 
-    /// The states that may be found if the power goes now.
+    /// Returns the states that may be recovered if the power fails now.
     pub fn window(&self) -> Window {
         self.recording.lock().window
     }
 
-    /// All that was written down so far.
+    /// Removes and returns the operations recorded so far.
     pub fn take_ops(&self) -> Vec<Op> {
         std::mem::take(&mut self.recording.lock().ops)
     }
 
-    /// How often there was what can go wrong: a range for a [`Fault`].
+    /// Returns the number of opportunities for each kind of fault: the range for a [`Fault`].
     pub fn risks(&self) -> BTreeMap<Risk, u64> {
         self.recording.lock().risks.clone()
     }
@@ -199,7 +198,7 @@ impl Recording {
 }
 
 impl Disk for RecordingDisk {
-    /// Folders are there for good once they are made.
+    /// Directories are durable as soon as they are created.
     fn create_folder(&self, path: &Path) -> io::Result<()> {
         let folders = path.ancestors().map(Path::to_owned);
         self.recording.lock().folders.extend(folders);
@@ -213,7 +212,7 @@ impl Disk for RecordingDisk {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let inode = recording.files.next_inode();
-        // What is kept back on the disk is named like one, and is never read.
+        // The space reserve is named like a snapshot, but is never read.
         let name = path.to_string_lossy();
         if name.contains("snapshot") && !name.contains("reserve") {
             recording.snapshot_inodes.insert(inode);
@@ -301,7 +300,7 @@ impl File for RecordingFile {
         self.disk.recording.lock().sync(Risk::Sync, op)
     }
 
-    /// What a longer file has more of reads as zeros.
+    /// The added bytes read as zeros.
     fn allocate(&self, length: u64) -> io::Result<()> {
         match self.length()? < length {
             true => self.set_length(length),
