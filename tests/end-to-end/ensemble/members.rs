@@ -1,7 +1,7 @@
-//! Who belongs to the ensemble, what clients read of it, and how it changes; how leadership moves.
+//! Ensemble membership: how clients read it, how it changes, and how leadership moves.
 //!
-//! Values are Apache ZooKeeper's (compatibility reference, 7.3 and 7.4); where it takes no part, the
-//! test says so.
+//! Expected values are those of Apache ZooKeeper (compatibility reference, 7.3 and 7.4). Tests that
+//! apply only to Quorate check the product.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
@@ -26,14 +26,14 @@ const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 /// Long enough for a third of it to see a server join on a busy machine.
 pub(crate) const SESSION_MS: i32 = 60_000;
 
-/// One whose members can be changed.
+/// Creates an ensemble with reconfig enabled.
 pub(crate) fn ensemble(servers: u64) -> Ensemble {
     crate::ensemble::scene::ensemble(servers)
         .with("reconfigEnabled", "true")
         .with("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
 }
 
-/// As [`ensemble`], for what is promised by Quorate alone.
+/// As [`ensemble`], for guarantees that only Quorate makes.
 fn ours(servers: u64) -> Option<Ensemble> {
     (product() == Product::Quorate).then(|| ensemble(servers))
 }
@@ -58,14 +58,15 @@ pub(crate) fn wait_for_vote(ensemble: &Ensemble, asked: u64, id: u64) {
     });
 }
 
-/// A session of the superuser.
+/// Opens a superuser session.
 fn admin(ensemble: &Ensemble, id: u64) -> Connection {
     let mut client = open(ensemble, id);
     assert_eq!(client.ask(&authenticate("super:secret")).code(), 0);
     client
 }
 
-/// A server that has just been started, or has lost its leader, may turn clients away for a moment.
+/// Opens a session, with retries. A server that has just started or lost its leader may briefly
+/// reject clients.
 pub(crate) fn open(ensemble: &Ensemble, id: u64) -> Connection {
     until(|| Connection::open(ensemble.address(id), SESSION_MS))
 }
@@ -94,7 +95,7 @@ pub(crate) fn text(reply: &Reply) -> String {
     String::from_utf8(reply.data().unwrap().to_vec()).unwrap()
 }
 
-/// The members that a server tells of, and their version.
+/// Parses the members and their version from a reply.
 pub(crate) fn config(reply: &Reply) -> (Vec<String>, i64) {
     let text = text(reply);
     let (members, version) = text.rsplit_once("\nversion=").unwrap_or(("", &text));
@@ -102,7 +103,7 @@ pub(crate) fn config(reply: &Reply) -> (Vec<String>, i64) {
     (members.lines().map(str::to_owned).collect(), version)
 }
 
-/// Waits until a server tells clients of these members.
+/// Waits until a server reports these members to clients.
 pub(crate) fn wait_for_members(ensemble: &Ensemble, id: u64, ids: &[u64]) {
     let expected = ensemble.member_lines(ids);
     let mut client = open(ensemble, id);
@@ -115,9 +116,9 @@ pub(crate) fn wait_for_members(ensemble: &Ensemble, id: u64, ids: &[u64]) {
     });
 }
 
-/// One ensemble for what changes nothing.
+/// These checks leave the membership unchanged, so they share an ensemble.
 #[test]
-fn members_are_read_and_changes_counted_or_refused() {
+fn config_is_readable_and_reconfigs_are_versioned_or_rejected() {
     let mut ensemble = ensemble(3);
     let leader = ensemble.start().unwrap();
     clients_read_the_members_of_a_new_ensemble(&ensemble);
@@ -164,7 +165,7 @@ fn observers_of_the_configuration_follow_without_a_vote() {
             .all(|it| mntr.contains(&format!("\nzk_{it}\n")));
         is_so.then_some(leader).ok_or(mntr)
     });
-    // Two of three are still a majority, whatever the observer does.
+    // Two of three voters are still a quorum, regardless of the observer.
     ensemble.kill(if leader == 1 { 2 } else { 1 });
     ensemble.kill(4);
     write(&ensemble, leader, "/by-two");
@@ -198,14 +199,14 @@ fn a_server_joins_and_leaves_while_clients_work() {
     assert_eq!(event.kind, EventType::NodeDataChanged);
     assert_eq!(event.path, CONFIG);
 
-    // It has what was there, takes writes, and counts.
+    // The new server has the earlier data, accepts writes and votes.
     let mut fourth = open(&ensemble, 4);
     assert_eq!(fourth.ask(&get_data("/before-49", false)).code(), 0);
     assert_eq!(fourth.ask(&create("/by-4", b"", 0)).code(), 0);
     wait_for_members(&ensemble, 4, &[1, 2, 3, 4]);
     assert_eq!(ensemble.role(4).as_deref(), Some("follower"));
 
-    // The old version is not the one any more.
+    // The old version is now stale.
     let stale = admin.ask(&join_and_leave("", "4", version));
     assert_eq!(stale.code(), ErrorCode::BadVersion.code());
     let leaves = join_and_leave("", "4", joined);
@@ -213,7 +214,7 @@ fn a_server_joins_and_leaves_while_clients_work() {
     assert_eq!(members, ensemble.member_lines(&[1, 2, 3]));
     assert!(left > joined);
     if product() == Product::Quorate {
-        // It says so, and serves nobody.
+        // The removed server reports its removal and stops serving.
         until(|| match fourth.call(&get_data(CONFIG, false)) {
             Ok(_) => Err("the removed server serves on"),
             Err(_) => Ok(()),
@@ -222,12 +223,12 @@ fn a_server_joins_and_leaves_while_clients_work() {
         assert_has(&srvr, "not currently serving");
         assert_has(&srvr, "removed");
         wait_for_line(&ensemble, 4, &["removed from the ensemble"]);
-        // It comes back with what it has, before it is forgotten or after.
+        // It can rejoin with its data, before or after its peers have dropped it.
         let joins = join_and_leave(&ensemble.member_line(4), "", -1);
         until_accepted(&mut admin, &joins);
         wait_for_members(&ensemble, 4, &[1, 2, 3, 4]);
         write(&ensemble, 4, "/by-4-again");
-        // And with nothing, once nobody expects it to have anything.
+        // It can also rejoin with an empty disk, once its peers have dropped it.
         let forgotten = || {
             let logs = (1..=3).map(|id| ensemble.log(id)).collect::<String>();
             let words = "removed servers were dropped";
@@ -247,7 +248,7 @@ fn a_server_joins_and_leaves_while_clients_work() {
     }
 }
 
-/// Waits until sessions can be opened at `address`, or no more.
+/// Waits until `address` accepts sessions, or rejects them if `is_open` is false.
 fn wait_for_port(address: SocketAddr, is_open: bool) {
     until(|| match Connection::open(address, SESSION_MS).is_ok() {
         found if found == is_open => Ok(()),
@@ -256,7 +257,7 @@ fn wait_for_port(address: SocketAddr, is_open: bool) {
 }
 
 #[test]
-fn a_server_listens_for_clients_where_a_reconfig_says_also_after_a_restart() {
+fn reconfig_moves_the_client_port_and_the_move_survives_a_restart() {
     let mut ensemble = ensemble(3);
     ensemble.start().unwrap();
     let old = ensemble.address(2);
@@ -275,7 +276,7 @@ fn a_server_listens_for_clients_where_a_reconfig_says_also_after_a_restart() {
     if product() != Product::Quorate {
         return;
     }
-    // A port that is taken changes nothing but the log.
+    // A port that is in use only causes a log message.
     let taken = TcpListener::bind((old.ip(), 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     assert_eq!(until_accepted(&mut admin, &moved(port)).code(), 0);
@@ -298,8 +299,8 @@ fn a_server_listens_for_clients_where_a_reconfig_says_also_after_a_restart() {
     wait_for_port(old, false);
 }
 
-/// ZooKeeper wants the newcomer to have connected before, and the change before to have been told to
-/// all.
+/// Retries a reconfig. ZooKeeper requires that the new server has connected, and that the previous
+/// change has reached all members.
 fn until_accepted(admin: &mut Connection, request: &Request) -> Reply {
     until(|| {
         let reply = admin.ask(request);
@@ -313,20 +314,20 @@ fn until_accepted(admin: &mut Connection, request: &Request) -> Reply {
 }
 
 #[test]
-fn an_ensemble_of_one_becomes_three_that_can_lose_it_and_one_again() {
+fn one_member_ensemble_grows_to_three_survives_its_loss_and_shrinks() {
     grow_and_shrink(ensemble(1).with("standaloneEnabled", "false"));
 }
 
-/// Apache ZooKeeper does not let such a server grow.
+/// Apache ZooKeeper does not let a standalone server grow.
 #[test]
-fn a_standalone_server_becomes_three_that_can_lose_it_and_one_again() {
+fn standalone_server_grows_to_three_survives_its_loss_and_shrinks() {
     if product() == Product::Quorate {
         grow_and_shrink(ensemble(1).with("standaloneEnabled", "true"));
     }
 }
 
 fn grow_and_shrink(ensemble: Ensemble) {
-    // A busy machine is to cause no election.
+    // A busy machine must not cause an election.
     let mut ensemble = ensemble.with("quorate.heartbeatMs", "200");
     ensemble.start().unwrap();
     let mut first = admin(&ensemble, 1);
@@ -344,8 +345,8 @@ fn grow_and_shrink(ensemble: Ensemble) {
             wait_for_vote(&ensemble, 1, id);
         }
     }
-    // Nothing is written until a session has expired, which is longer than the others wait for a silent
-    // leader. It must have led all the time.
+    // Nothing is written until a session expires, which takes longer than the election timeout.
+    // Server 1 must stay the leader throughout.
     let mut leaving = Connection::open(ensemble.address(1), 4_000).unwrap();
     assert_eq!(leaving.ask(&create("/e", b"", EPHEMERAL)).code(), 0);
     assert_eq!(first.ask(&get_data("/e", true)).code(), 0);
@@ -360,7 +361,8 @@ fn grow_and_shrink(ensemble: Ensemble) {
     let mut next = admin(&ensemble, next);
     assert_eq!(next.ask(&set_data("/x", b"y", -1)).code(), 0);
     if product() == Product::Quorate {
-        // Without its data, the others' lines and its record of them, it still bootstraps nothing while they call it.
+        // Even without its data, its peers' `server.N` lines and its record of the members, server
+        // 1 must not bootstrap while its peers contact it.
         std::fs::remove_file(ensemble.folder(1).join("zoo.cfg.members")).unwrap();
         ensemble.lose_data(1).unwrap();
         ensemble.spawn(1).unwrap();
@@ -398,9 +400,9 @@ fn the_leader_can_be_removed_through_itself() {
     }
 }
 
-/// The one with old data takes the two for a majority.
+/// The server with stale data would count itself and the emptied server as a quorum.
 #[test]
-fn a_removed_server_is_not_elected_by_one_that_was_emptied_to_join_again() {
+fn removed_server_is_not_elected_by_an_emptied_server_that_is_rejoining() {
     let Some(mut ensemble) = ours(3) else { return };
     let kept = ensemble.start().unwrap();
     let [emptied, stale] = ensemble.others(kept)[..] else {
@@ -420,7 +422,7 @@ fn a_removed_server_is_not_elected_by_one_that_was_emptied_to_join_again() {
     ensemble.spawn(emptied).unwrap();
     wait_for_line(&ensemble, emptied, &["joining the ensemble"]);
     ensemble.spawn(stale).unwrap();
-    // Several elections long.
+    // Long enough for several elections.
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(5) {
         assert_eq!(ensemble.role(stale), None);
@@ -457,7 +459,7 @@ fn a_participant_that_is_not_running_is_accepted_reported_and_promoted_by_the_ne
     });
 }
 
-/// Its own file names no other server, and none of them runs when it starts.
+/// The server's own file names no peer, and no peer is running when it starts.
 #[test]
 fn the_first_server_of_an_ensemble_that_grew_by_reconfig_rejoins_after_losing_its_data() {
     let Some(ensemble) = ours(1) else { return };
@@ -550,7 +552,7 @@ fn a_change_is_refused_with_the_code_of_its_reason(ensemble: &mut Ensemble) {
     let nine = ensemble.member_line(9);
     let mut anybody = open(ensemble, follower);
     let mut admin = admin(ensemble, follower);
-    // On a busy machine the leader may be lost meanwhile: then nobody knows, and asks again.
+    // A busy machine may lose its leader. The outcome is then unknown, so retry.
     let code = |client: &mut Connection, request: &Request| {
         let ask = || {
             let reply = client.call(request);
@@ -583,7 +585,7 @@ fn a_change_is_refused_with_the_code_of_its_reason(ensemble: &mut Ensemble) {
 }
 
 #[test]
-fn without_reconfig_enabled_nobody_changes_the_members() {
+fn reconfig_is_rejected_unless_enabled() {
     let mut ensemble = ensemble(3).with("reconfigEnabled", "false");
     let leader = ensemble.start().unwrap();
     let reply = admin(&ensemble, leader).call(&join_and_leave("", "3", -1));
@@ -591,7 +593,7 @@ fn without_reconfig_enabled_nobody_changes_the_members() {
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_hands_over_first() {
+fn leader_transfers_leadership_before_stopping() {
     let Some(mut ensemble) = ours(3) else { return };
     // A busy machine must not cause an election.
     ensemble.set("quorate.heartbeatMs", "200");
@@ -602,7 +604,7 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
         let path = format!("/round-{round}");
         assert_eq!(client.ask(&create(&path, b"", 0)).code(), 0);
         ensemble.signal(leader, Signal::TERM).unwrap();
-        // The client of another server notices a pause, if that; an election alone takes longer.
+        // A client of another server sees at most a pause, shorter than an election.
         let mut longest = Duration::ZERO;
         let mut write = || {
             let asked = Instant::now();
@@ -630,7 +632,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
     let Some(mut ensemble) = ours(3) else {
         return;
     };
-    // Nothing else is to end its term.
+    // Only the slow disk may end the leader's term.
     ensemble.set("quorate.heartbeatMs", "200");
     let slow = ensemble.start().unwrap();
     let rest = ensemble.others(slow);
@@ -649,12 +651,12 @@ fn a_leader_whose_disk_hangs_hands_over_and_does_not_lead_again_soon() {
             .ok_or("the slow one leads on")
     });
     wait_for_line(&ensemble, slow, &["slow", "leadership"]);
-    // The others write at their own pace: a write that waited for a sync of that disk would hang.
+    // The peers write at their own pace: a write that waited for the slow disk would hang.
     for _ in 0..50 {
         write(b"z");
     }
     drop(disk);
-    // It is well again, and stays what it is even if the leader goes.
+    // The server has recovered, but stays a follower even if the leader fails.
     let leader = ensemble.wait_until_all_serve().unwrap();
     assert!(leads(&ensemble));
     ensemble.kill(leader);

@@ -1,7 +1,7 @@
-//! Links that are cut: in both directions, in one, and so that some servers still
-//! see all others.
+//! Network partitions: symmetric, one-way, and partial ones in which some servers still reach all
+//! others.
 //!
-//! Each of these tests has a network of its own. Clients reach every server all the time.
+//! Each test has its own network. Clients can always reach every server.
 
 use std::thread;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use rand::Rng;
 
 use crate::ensemble::scene::{faults, product};
 
-/// How long a cut lasts at the least: a few elections.
+/// The minimum length of a partition: a few elections.
 const CUT: Duration = Duration::from_millis(2_000);
 
-/// Runs a test with so many servers in a network of its own. `cut` is told how
-/// many cuts there have been.
+/// Runs a test with `servers` servers in its own network. `cut` receives the number of earlier
+/// cuts.
 fn in_own_network(servers: u64, few: u32, cut: impl Fn(&mut Scene, u32)) {
     let Some(network) = enter(servers).unwrap() else {
         // The test has run, and passed, in a child process inside the network.
@@ -26,14 +26,14 @@ fn in_own_network(servers: u64, few: u32, cut: impl Fn(&mut Scene, u32)) {
     let ensemble = Ensemble::new(product(), servers, Some(network)).unwrap();
     faults(ensemble.with(PURGE, "0"), few, |scene, number| {
         cut(scene, number);
-        // Whoever is connected to a majority serves, at once and when all timers are out.
+        // Servers connected to a quorum must serve, both immediately and after all timers expire.
         scene.load();
         thread::sleep(CUT);
         scene.load();
     });
 }
 
-/// No packet gets from any of `from` to any of `to`; these notice.
+/// Drops all packets from `from` to `to`, and marks `disturbed` as affected.
 fn cut(scene: &mut Scene, from: &[u64], to: &[u64], disturbed: &[u64]) {
     scene.disturb(disturbed);
     scene
@@ -45,14 +45,14 @@ fn cut(scene: &mut Scene, from: &[u64], to: &[u64], disturbed: &[u64]) {
         .unwrap();
 }
 
-/// No packet passes between them.
+/// Drops all packets between the two groups.
 fn split(scene: &mut Scene, ones: &[u64], others: &[u64], disturbed: &[u64]) {
     cut(scene, ones, others, disturbed);
     cut(scene, others, ones, disturbed);
 }
 
-/// Cut off from all, or in one direction only. If it is heard, nobody else would stand for election; if it
-/// hears nobody, it commits nothing.
+/// The leader is partitioned in both directions or in one. If its peers still hear it, none of them
+/// starts an election; if it hears no peer, it commits nothing.
 #[test]
 #[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn a_leader_that_hears_nobody_or_that_nobody_hears_is_replaced() {
@@ -67,7 +67,7 @@ fn a_leader_that_hears_nobody_or_that_nobody_hears_is_replaced() {
     });
 }
 
-/// It stands for election again and again, and must not bring down a leader that all others hear.
+/// The follower keeps starting elections, and must not depose a leader that the others hear.
 #[test]
 #[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn a_follower_that_hears_nobody_disturbs_nobody() {
@@ -78,18 +78,18 @@ fn a_follower_that_hears_nobody_disturbs_nobody() {
     });
 }
 
-/// Three of five on either side, one of them on both.
+/// Each side has three of the five servers, and one server is on both sides.
 #[test]
 #[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn two_halves_that_share_one_server_still_serve() {
     in_own_network(5, 1, |scene, _| {
         let order = scene.some(5);
-        // Half of them can have a leader at most.
+        // At most one half can have a leader.
         split(scene, &order[0..2], &order[3..5], &order);
     });
 }
 
-/// The last link of a follower is to the leader; that of all others is to everybody but it.
+/// Only the link between the leader and one follower is cut.
 #[test]
 #[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn a_leader_that_sees_one_of_two_followers_still_serves() {
@@ -99,8 +99,8 @@ fn a_leader_that_sees_one_of_two_followers_still_serves() {
     });
 }
 
-/// Connections between servers end in the middle of what they carry. What was forwarded is
-/// done once, and clients notice nothing.
+/// Peer connections are reset mid-message. Forwarded requests are applied once, and clients notice
+/// nothing.
 #[test]
 #[ignore = "CI tier: needs root, iproute2 and nftables"]
 fn connections_between_servers_that_are_reset_cost_clients_nothing() {
@@ -109,7 +109,7 @@ fn connections_between_servers_that_are_reset_cost_clients_nothing() {
             let pair = scene.some(2);
             let lasts = Duration::from_millis(scene.rng.random_range(20..100));
             let network = scene.ensemble.network.as_ref().unwrap();
-            // The one loses its connections at once, and the other does not know.
+            // One server loses its connections immediately, and the other is not notified.
             network.reset_for(pair[0], pair[1], lasts).unwrap();
             thread::sleep(lasts);
             scene.writes(20);

@@ -1,5 +1,5 @@
-//! Snapshots under load: servers that were away for too long to catch up from the log, and
-//! are killed while they catch up.
+//! Snapshots under load: servers that are too far behind to catch up from the log, and are killed
+//! while they catch up.
 
 use std::fs;
 use std::path::Path;
@@ -18,16 +18,16 @@ use rand::{Rng, SeedableRng};
 use crate::ensemble::members::open;
 use crate::ensemble::scene::{ensemble, product, times};
 
-/// Far more than any server keeps of its log, with the settings below.
+/// Far more writes than any server's log retains with the settings below.
 const BEHIND: usize = 2_500;
-/// Sent together.
+/// The number of pipelined writes.
 const BATCH: usize = 100;
 const FILLER: &str = "/filler";
 
-/// What a server says when it has taken in another one's snapshot.
+/// Logged by a server that has installed the leader's snapshot.
 const INSTALLED: &str = "a snapshot has come from the leader";
 
-/// Writes through the leader, whoever that is.
+/// Makes `BEHIND` writes through the current leader.
 fn leave_behind(scene: &mut Scene) {
     let deadline = Instant::now() + PATIENCE;
     let batch = vec![set_data(FILLER, b"", -1); BATCH];
@@ -38,7 +38,7 @@ fn leave_behind(scene: &mut Scene) {
         let Ok(mut client) = Connection::open(scene.ensemble.address(leader), 10_000) else {
             continue;
         };
-        // There already, the second time.
+        // The znode already exists on later attempts.
         let _ = client.call(&create(FILLER, b"", PERSISTENT));
         while written < BEHIND && client.send_all(&batch).is_ok() {
             let answers = batch.iter().map_while(|_| client.receive().ok()).count();
@@ -51,7 +51,7 @@ fn leave_behind(scene: &mut Scene) {
 }
 
 #[test]
-fn a_server_too_far_behind_for_the_log_gets_a_snapshot_however_often_it_is_killed() {
+fn lagging_server_catches_up_from_a_snapshot_despite_repeated_kills() {
     let ensemble = ensemble(3)
         .with(CUTS_LOG.0, CUTS_LOG.1)
         .with("snapCount", "200")
@@ -67,7 +67,7 @@ fn a_server_too_far_behind_for_the_log_gets_a_snapshot_however_often_it_is_kille
                 scene.ensemble.kill(follower);
             }
             if scene.rng.random() {
-                // The one that would send the snapshot goes in the middle of it.
+                // Kill the leader while it may be sending the snapshot.
                 let leader = scene.leader();
                 start_for_a_moment(scene, follower);
                 let all = scene.ensemble.ids();
@@ -76,7 +76,7 @@ fn a_server_too_far_behind_for_the_log_gets_a_snapshot_however_often_it_is_kille
             }
             scene.recover();
         }
-        // Or else this tested nothing but kills.
+        // Without an installed snapshot, the test covered only kills.
         if product() == Product::Quorate {
             let logs: String = [1, 2, 3].map(|id| scene.ensemble.log(id)).concat();
             let installed = logs.matches(INSTALLED).count();
@@ -86,7 +86,8 @@ fn a_server_too_far_behind_for_the_log_gets_a_snapshot_however_often_it_is_kille
     });
 }
 
-/// Any moment of starting and catching up will do, and nothing tells of them.
+/// Starts a server and sleeps for a random time. Any point of startup or catch-up will do, and none
+/// is observable.
 fn start_for_a_moment(scene: &mut Scene, server: u64) {
     scene.ensemble.spawn(server).unwrap();
     let moment = scene.rng.random_range(0..600);
@@ -190,7 +191,7 @@ fn installed(ensemble: &Ensemble) -> usize {
 }
 
 #[test]
-fn a_leader_that_freezes_while_it_sends_a_snapshot_does_not_stop_the_others() {
+fn leader_frozen_while_sending_a_snapshot_does_not_block_its_peers() {
     let mut ensemble = frozen_in_transfer();
     ensemble.freeze(1).unwrap();
     ensemble.thaw(3).unwrap();

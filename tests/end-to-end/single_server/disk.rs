@@ -1,5 +1,5 @@
-//! A disk that fails while the server runs: it stops with its own number, or refuses writes while
-//! there is no space, and never loses what it acknowledged.
+//! Disk failures at run time. The server exits with the storage exit code, or rejects writes while
+//! the disk is full, and never loses an acknowledged write.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -22,23 +22,23 @@ use rand::{Rng, SeedableRng};
 
 use crate::single_server::harness::{EXIT_STORAGE, ID, Node, PATIENCE, SYSTEM_ERROR, say};
 
-/// Small segments, so that making the next one is hit as well; no snapshots.
+/// Small segments, so that faults also hit segment creation; no snapshots.
 const SEGMENT: (&str, &str) = ("quorate.logSegmentBytes", "1048576");
 
-/// Kills a server that clients work on, and starts it with something in front of it.
+/// Kills the server under load, and restarts it with the given wrapper or environment.
 fn start_again_with(scene: &mut Scene, launch: Launch) {
     scene.kill(&[ID]);
     *scene.ensemble.launch(ID) = launch;
     scene.ensemble.spawn(ID).unwrap();
 }
 
-/// Has clients work until the server ends itself, and checks that a good disk then has everything.
-/// `when` is as strace has it.
+/// Runs clients until an injected error makes the server exit, and checks that a restart on a
+/// healthy disk loses nothing. `when` uses strace's syntax.
 fn fails_and_loses_nothing(call: &str, when: &str, what: &str) {
     require(&[Need::Strace]);
     Node::new().with(SEGMENT.0, SEGMENT.1).play(|scene| {
         scene.writes(200);
-        // The tracer is the grandchild, so the server keeps its place and dies with the test.
+        // With `-D` the tracer is a grandchild, so the server keeps its pid and dies with the test.
         let strace = format!(
             "strace -D -f -qq -o strace.log -e trace={call} -e inject={call}:error=EIO:when={when}"
         );
@@ -60,8 +60,8 @@ fn fails_and_loses_nothing(call: &str, when: &str, what: &str) {
     });
 }
 
-/// Once is enough: after a failed fsync the kernel may call the next one a success and have lost the
-/// data (Rebello et al., ATC 2020).
+/// One failure is enough: after a failed fsync, the kernel may report the next one as successful
+/// although the data is lost (Rebello et al., ATC 2020).
 #[test]
 #[ignore = "CI tier: needs strace"]
 fn one_failed_fsync_ends_the_server_and_loses_nothing() {
@@ -117,15 +117,15 @@ fn short_and_interrupted_writes_are_continued() {
     });
 }
 
-/// The server dies in the middle of a write: some of its sectors are new, the rest is not.
+/// The server dies in the middle of a write, with only some of its sectors written.
 #[test]
-fn a_torn_write_is_cut_off_and_loses_nothing() {
+fn torn_write_is_truncated_without_data_loss() {
     let node = Node::new().with_busy_storage();
     let shim = node.shim();
     let tally = node.play(|scene| {
         for _ in 0..8 {
-            // Starting and resuming the sessions take some writes, too, and more on a slow machine, where
-            // the log falls idle in between.
+            // Startup and session resumption also write, and more so on a slow machine, where the
+            // log goes idle in between.
             let writes = scene.rng.random_range(60..250).to_string();
             let variables = shim::variables(&shim, "SHIM_TORN", &writes);
             let launch = Launch {
@@ -175,8 +175,8 @@ fn fills_up(mut node: Node) {
     }
     say(&format!("full after {} writes", written.outcomes.len()));
 
-    // For longer than the session timeout: reads and pings are served, nobody expires. A snapshot
-    // may free some of the log, so a write may get through now and then.
+    // For longer than the session timeout, reads and pings are served and no session expires. A
+    // snapshot may free log space, so an occasional write may succeed.
     let begun = Instant::now();
     let mut refused = 0;
     while begun.elapsed() < Duration::from_millis(4_500) {
@@ -206,7 +206,7 @@ fn fills_up(mut node: Node) {
     node.start();
     let mut client = node.resume(&client).expect("the session is alive");
     written.check(&mut client);
-    // The disk goes first.
+    // The disk is dropped first, so stop the server now.
     node.kill();
 }
 
@@ -229,7 +229,7 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
             false => node.stop(PATIENCE),
         }
         node.start();
-        // Resuming takes an entry of the log, and there is little room for those.
+        // Resuming needs a log entry, for which there may be no space.
         if let Ok(Some(resumed)) = Connection::resume(node.address(), &session, 0) {
             client = resumed;
         }
@@ -237,7 +237,7 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
     }
     disk.free().unwrap();
     node.kill();
-    // Room for one more segment: the server has to come by it on its own.
+    // Add space for one more segment, which the server must claim on its own.
     drop(client);
     disk.resize(16).unwrap();
     node.start();
@@ -247,7 +247,7 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
         _ => Err(node.log()),
     });
     written.check(&mut client);
-    // The disk goes first.
+    // The disk is dropped first, so stop the server now.
     node.kill();
 }
 
@@ -278,7 +278,7 @@ fn incompressible_data_that_does_not_grow_never_fills_a_disk_of_five_times_its_s
     node.start();
     let last = node.connect().ask(&get_data("/n0", false));
     assert_eq!(last.data(), Some(&value(ZNODES * 9)[..]));
-    // The disk goes first.
+    // The disk is dropped first, so stop the server now.
     node.kill();
 }
 
@@ -302,7 +302,7 @@ fn older_snapshots_are_not_given_up_for_one_that_was_damaged_after_it_was_writte
     node.start();
     let mut client = node.connect_for(60_000);
     client.ask(&create("/x", b"", 0));
-    // The server wants room for their full size, although a snapshot of them is small.
+    // The server requires space for their full size, although they compress well in a snapshot.
     for number in 0..8 {
         client.ask(&create(&format!("/n{number}"), &vec![7; 1_000_000], 0));
     }
@@ -317,7 +317,7 @@ fn older_snapshots_are_not_given_up_for_one_that_was_damaged_after_it_was_writte
     let free = rustix::fs::statvfs(&data).unwrap();
     let free_mib = usize::try_from((free.f_bavail * free.f_frsize) >> 20).unwrap();
     disk.take(free_mib - 1).unwrap();
-    // Either it is replaced, or it is the only one left.
+    // The damaged snapshot is either replaced or the only one left.
     until(|| match &snapshots(&data)[..] {
         [_, .., last] if *last == newest => Err(node.log()),
         _ => Ok(()),
@@ -326,7 +326,7 @@ fn older_snapshots_are_not_given_up_for_one_that_was_damaged_after_it_was_writte
     node.start();
     let last = node.connect().ask(&get_data("/x", false));
     assert_eq!(last.data(), Some(&value(349)[..]));
-    // The disk goes first.
+    // The disk is dropped first, so stop the server now.
     node.kill();
 }
 
@@ -369,7 +369,7 @@ fn a_damaged_snapshot_whose_replacement_does_not_fit_beside_it_does_not_stop_wri
     node.start();
     let last = node.connect().ask(&get_data("/n0", false));
     assert_eq!(last.data(), Some(&value(299)[..]));
-    // The disk goes first.
+    // The disk is dropped first, so stop the server now.
     node.kill();
 }
 
@@ -395,7 +395,7 @@ fn an_archive_on_another_disk_does_not_wait_for_its_interval_while_the_data_disk
             false => Err(node.log()),
         }
     });
-    // The disk goes first.
+    // The disk is dropped first, so stop the server now.
     node.kill();
 }
 
@@ -466,7 +466,7 @@ fn history_and_an_archive_on_the_data_disk_shrink_oldest_first_and_no_write_fail
     }
 }
 
-/// A zeroed segment is no room in reserve there, as every write takes new blocks.
+/// On such a file system a zeroed segment reserves no space, because every write takes new blocks.
 #[test]
 #[ignore = "CI tier: needs root, loop devices and btrfs"]
 fn a_full_disk_that_copies_on_write_does_not_end_the_server() {
@@ -486,7 +486,7 @@ fn a_full_disk_that_copies_on_write_does_not_end_the_server() {
     let mut written = Written::default();
     while written.create_next(&mut client) == 0 {}
     assert!(!kept_back.exists());
-    // There is enough of it left to stop in order, and to start again.
+    // Enough of the released reserve is left for a clean shutdown and a restart.
     node.stop(PATIENCE);
     node.start();
 
@@ -497,11 +497,11 @@ fn a_full_disk_that_copies_on_write_does_not_end_the_server() {
         _ => Err(node.log()),
     });
     written.check(&mut client);
-    // The disk goes first.
+    // The disk is dropped first, so stop the server now.
     node.kill();
 }
 
-/// The error codes of what was written, by number.
+/// The result code of each write, by number.
 #[derive(Debug, Default)]
 struct Written {
     outcomes: Vec<i32>,
@@ -517,7 +517,7 @@ impl Written {
         code
     }
 
-    /// All that was acknowledged is there, and nothing that was refused.
+    /// Asserts that every acknowledged write exists, and that no rejected one does.
     fn check(&self, client: &mut Connection) {
         for (number, code) in self.outcomes.iter().enumerate() {
             let reply = client.ask(&get_data(&format!("/d/n{number}"), false));

@@ -1,5 +1,5 @@
-//! Members that come, go and are replaced as in ZooKeeper without reconfig: the `server.N` lines are changed,
-//! and one server is restarted after the other.
+//! Membership changes without reconfig, as in ZooKeeper: edit the `server.N` lines and do a rolling
+//! restart.
 
 use quorate_tests::client::{create_record, set_acl};
 use quorate_tests::ensemble::Ensemble;
@@ -13,8 +13,8 @@ use crate::ensemble::load::Load;
 use crate::ensemble::members::{open, wait_for_members};
 use crate::ensemble::scene::{ensemble, wait_for_line, wait_for_role};
 
-/// Restarts each of these, with the files as they are to be now, and waits until it serves before the next
-/// one goes.
+/// Restarts the servers with their new configuration, waiting for each to serve before stopping the
+/// next.
 fn restart(ensemble: &mut Ensemble, ids: &[u64], load: &Load) {
     for id in ids {
         load.writes(20);
@@ -25,31 +25,31 @@ fn restart(ensemble: &mut Ensemble, ids: &[u64], load: &Load) {
 }
 
 #[test]
-fn servers_move_and_are_added_replaced_and_removed_by_rolling_restarts_and_no_client_notices() {
+fn rolling_restarts_move_add_replace_and_remove_servers_without_client_errors() {
     let mut ensemble = ensemble(3);
     ensemble.start().unwrap();
     ensemble.add_stranger(4).unwrap();
     ensemble.add_stranger(5).unwrap();
     let load = Load::start(&ensemble.connect_string());
 
-    // The third gets another machine, and keeps its disk.
+    // Server 3 moves to another machine and keeps its disk.
     stop(&mut ensemble, &[3]);
     ensemble.change_address(3);
     spawn(&mut ensemble, &[3]);
     restart(&mut ensemble, &[1, 2], &load);
     ensemble.wait_until_all_serve().unwrap();
-    // Now there is no majority without it.
+    // Now there is no quorum without server 3.
     ensemble.kill(2);
     load.writes(20);
     ensemble.start().unwrap();
 
-    // There is to be a fourth.
+    // Add a fourth server.
     ensemble.set_stranger(4, false);
     spawn(&mut ensemble, &[4]);
     restart(&mut ensemble, &[1, 2, 3], &load);
     wait_for_members(&ensemble, 4, &[1, 2, 3, 4]);
 
-    // The first machine is lost, and a fifth takes its place.
+    // Server 1 is lost, and server 5 replaces it.
     ensemble.kill(1);
     ensemble.set_stranger(1, true);
     ensemble.set_stranger(5, false);
@@ -57,21 +57,21 @@ fn servers_move_and_are_added_replaced_and_removed_by_rolling_restarts_and_no_cl
     restart(&mut ensemble, &[2, 3, 4], &load);
     wait_for_members(&ensemble, 5, &[2, 3, 4, 5]);
 
-    // Three are enough after all.
+    // Shrink back to three servers.
     stop(&mut ensemble, &[5]);
     ensemble.set_stranger(5, true);
     restart(&mut ensemble, &[2, 3, 4], &load);
     wait_for_members(&ensemble, 2, &[2, 3, 4]);
-    // Two of three are a majority; of four they would not be.
+    // Two servers are a quorum of three, but not of four.
     ensemble.kill(4);
     load.writes(20);
     load.end();
 }
 
 #[test]
-fn three_servers_become_one_and_three_again_with_the_data_that_they_had() {
+fn three_servers_shrink_to_one_and_grow_back_without_losing_data() {
     let mut ensemble = three_with("/of-three");
-    // The others give up their votes first.
+    // First demote the other two servers to observers.
     let mut lines = ensemble.member_lines(&[1, 2, 3]);
     for line in &mut lines[1..] {
         *line = line.replace("participant", "observer");
@@ -91,7 +91,7 @@ fn three_servers_become_one_and_three_again_with_the_data_that_they_had() {
     ensemble.wait_for_leader(&[1]).unwrap();
     are_one_ensemble(&ensemble, &[1], &["/of-three"]);
 
-    // The one with data first, then two blank ones.
+    // Start the server with data first, then two empty ones.
     stop(&mut ensemble, &[1]);
     for id in [1, 2, 3] {
         ensemble.set_lines(id, None);
@@ -101,7 +101,7 @@ fn three_servers_become_one_and_three_again_with_the_data_that_they_had() {
     all_serve(&mut ensemble, &["/of-three"]);
 }
 
-/// Nobody has emptied their disks, and they are two of the three that they know.
+/// The two old servers still have their data, and form a quorum of their old ensemble.
 #[test]
 fn recover_fences_the_servers_of_the_old_ensemble() {
     let mut ensemble = three_with("/of-three");
@@ -115,7 +115,7 @@ fn recover_fences_the_servers_of_the_old_ensemble() {
     }
     serve_nobody(&ensemble, &[2, 3]);
 
-    // They cannot know it while that one is down, but learn it when it is back.
+    // They cannot learn of the recovery while server 1 is down, but do when it returns.
     stop(&mut ensemble, &[1, 2, 3]);
     spawn(&mut ensemble, &[2, 3]);
     ensemble.wait_for_leader(&[2, 3]).unwrap();
@@ -140,14 +140,14 @@ fn recover_fences_the_servers_of_the_old_ensemble() {
     all_serve(&mut ensemble, &["/of-three", "/of-one"]);
 }
 
-/// Starts a server whose file names nobody else, and has it make a znode.
+/// Starts a server whose file names no peer, and creates a znode through it.
 fn serve_alone(ensemble: &mut Ensemble, id: u64, path: &str) {
     spawn_alone(ensemble, id);
     ensemble.wait_for_leader(&[id]).unwrap();
     write(ensemble, id, path);
 }
 
-/// That write leaves no znode with a new modification zxid.
+/// An ACL change leaves no znode with a new modification zxid.
 #[test]
 fn a_standalone_server_keeps_its_data_if_a_client_has_only_changed_an_acl() {
     let mut ensemble = ensemble(3);
@@ -194,9 +194,9 @@ fn a_member_that_lists_only_itself_starts_only_with_its_lines_or_after_recover()
     assert!(has(&ensemble, 1, "/since"));
 }
 
-/// Nobody has given it a line of its own first, so it listens for no other server.
+/// Server 1 has no `server.N` line, so it does not listen for peers.
 #[test]
-fn new_servers_wait_for_one_that_runs_alone_without_a_line() {
+fn new_servers_wait_for_a_standalone_server_without_a_member_line() {
     let mut ensemble = ensemble(3);
     ensemble.set_lines(1, Some(ensemble.port_lines(1)));
     spawn(&mut ensemble, &[1]);
@@ -212,11 +212,11 @@ fn new_servers_wait_for_one_that_runs_alone_without_a_line() {
 }
 
 #[test]
-fn one_server_with_data_gets_two_companions_that_were_there_first() {
+fn server_with_data_is_joined_by_two_peers_that_were_configured_first() {
     let mut ensemble = ensemble(3);
     serve_alone(&mut ensemble, 1, "/of-one");
     spawn(&mut ensemble, &[2, 3]);
-    // They found nothing beside one that has data, and wait for it to know them.
+    // They do not bootstrap while a peer has data, and wait until its file lists them.
     for id in [2, 3] {
         wait_for_line(&ensemble, id, &["joining the ensemble"]);
     }
@@ -228,7 +228,7 @@ fn one_server_with_data_gets_two_companions_that_were_there_first() {
 }
 
 #[test]
-fn companions_that_founded_an_ensemble_of_their_own_give_way_to_the_server_with_data() {
+fn peers_that_bootstrapped_their_own_ensemble_yield_to_the_server_with_data() {
     let mut ensemble = ensemble(3);
     serve_alone(&mut ensemble, 1, "/of-one");
     stop(&mut ensemble, &[1]);
@@ -244,7 +244,7 @@ fn companions_that_founded_an_ensemble_of_their_own_give_way_to_the_server_with_
 }
 
 #[test]
-fn three_that_ran_alone_serve_nobody_together_until_people_say_whose_data_are_kept() {
+fn three_standalone_servers_do_not_serve_together_until_an_operator_picks_the_data() {
     let mut ensemble = ensemble(3);
     let ids = ensemble.ids();
     for id in &ids {
@@ -256,7 +256,7 @@ fn three_that_ran_alone_serve_nobody_together_until_people_say_whose_data_are_ke
         ensemble.stop(*id).unwrap();
         ensemble.set_lines(*id, None);
     }
-    // Nobody is told to give the others the lines of one that may be a copy.
+    // The log must not advise giving peers the lines of a server that may be a copy.
     let mut lines = ensemble.member_lines(&ids);
     lines[0] = lines[0].replace(":3888:", ":3889:");
     ensemble.set_lines(1, Some(lines));
@@ -268,7 +268,7 @@ fn three_that_ran_alone_serve_nobody_together_until_people_say_whose_data_are_ke
         }
     }
     serve_nobody(&ensemble, &ids);
-    // As the log says.
+    // Follow the advice in the log.
     stop(&mut ensemble, &[1, 3]);
     ensemble.set_lines(1, None);
     lose_data(&mut ensemble, &[1, 3]);

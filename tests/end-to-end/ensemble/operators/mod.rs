@@ -1,10 +1,11 @@
-//! What operators do to an ensemble between its first start and its last: new addresses, more servers and
-//! fewer, lost disks, copies and backups of data.
+//! Operator procedures over an ensemble's lifetime: address changes, growing and shrinking, lost
+//! disks, and copies and backups of data.
 //!
-//! All of it is done as people do it, with a stopped server's files and a changed `zoo.cfg`. What must hold:
-//! never two ensembles for one connect string, nothing lost that a majority has, and whoever cannot serve says
-//! why. The first start, server by server, is among the [four-letter words](crate::ensemble::words); a disk that is lost
-//! while others serve, in [rejoining](crate::ensemble::rejoining).
+//! The tests work as operators do, on a stopped server's files and `zoo.cfg`. One connect string
+//! must never lead to two ensembles, data on a majority must not be lost, and a server that cannot
+//! serve must report why. The first startup is covered with the
+//! [four-letter words](crate::ensemble::words), and losing a disk while peers serve in
+//! [rejoining](crate::ensemble::rejoining).
 
 mod addresses;
 mod copies;
@@ -25,7 +26,7 @@ pub(crate) fn write(ensemble: &Ensemble, id: u64, path: &str) {
     assert_eq!(reply.code(), 0, "{path} through server {id}");
 }
 
-/// Whether `id` has a znode, when it has caught up.
+/// Returns whether server `id` has a znode, after a `sync`.
 fn has(ensemble: &Ensemble, id: u64, path: &str) -> bool {
     let mut client = open(ensemble, id);
     assert_eq!(client.ask(&sync("/")).code(), 0);
@@ -34,7 +35,7 @@ fn has(ensemble: &Ensemble, id: u64, path: &str) -> bool {
     code == 0
 }
 
-/// Every one of these servers has what each of them is given now, and the znodes `before`.
+/// Asserts that every server sees a new write through each of the others, and the znodes `before`.
 fn are_one_ensemble(ensemble: &Ensemble, ids: &[u64], before: &[&str]) {
     static ROUND: AtomicU32 = AtomicU32::new(0);
     let round = ROUND.fetch_add(1, Ordering::Relaxed);
@@ -52,13 +53,13 @@ fn are_one_ensemble(ensemble: &Ensemble, ids: &[u64], before: &[&str]) {
     }
 }
 
-/// All servers come to serve, as one ensemble that has these znodes.
+/// Waits until all servers serve, and asserts that they form one ensemble with these znodes.
 pub(crate) fn all_serve(ensemble: &mut Ensemble, before: &[&str]) {
     ensemble.wait_until_all_serve().unwrap();
     are_one_ensemble(ensemble, &ensemble.ids(), before);
 }
 
-/// An ensemble of three that has this znode on all of its disks.
+/// Starts three servers that all have this znode.
 fn three_with(path: &str) -> Ensemble {
     let mut ensemble = crate::ensemble::scene::ensemble(3);
     ensemble.start().unwrap();
@@ -85,19 +86,19 @@ fn lose_data(ensemble: &mut Ensemble, ids: &[u64]) {
     }
 }
 
-/// Starts a server whose file names nobody else.
+/// Starts a server whose file names no peer.
 fn spawn_alone(ensemble: &mut Ensemble, id: u64) {
     ensemble.set_lines(id, Some(ensemble.member_lines(&[id])));
     ensemble.spawn(id).unwrap();
 }
 
-/// Does what the log says where data have to be chosen.
+/// Runs `quorate recover`, as the log advises when an operator must choose the data to keep.
 fn recover(ensemble: &Ensemble, id: u64) {
     let done = ensemble.quorate(id, "recover", &["--yes"]).unwrap();
     assert!(done.success, "{}{}", done.stdout, done.stderr);
 }
 
-/// Nobody gets a session from any of these, nor a role.
+/// Asserts that none of these servers has a role or accepts a session.
 fn serve_nobody(ensemble: &Ensemble, ids: &[u64]) {
     for id in ids {
         assert_eq!(ensemble.role(*id), None, "server {id}");
