@@ -1,7 +1,8 @@
-//! Tells the binary which commit it is made of, and of when that is.
+//! Embeds the source commit and its time in the binary.
 //!
-//! A packed crate says so itself, a working tree by git, and whoever builds an archive may by the variable
-//! `QUORATE_COMMIT`. Where nobody knows, nothing is said. Fresh builds of one commit are the same.
+//! The commit comes from the `QUORATE_COMMIT` variable (for builds from an archive), a packaged
+//! crate's metadata, or git, in that order. If none is available, it is omitted. Fresh builds of
+//! one commit are identical.
 //!
 //! Each run of this script recompiles the CLI, so it runs only when a source file changes. After a commit that changes
 //! none, the binary still names the earlier commit, which has the same sources.
@@ -9,7 +10,7 @@
 use std::path::Path;
 use std::process::Command;
 
-/// Digits that tell all commits of this project apart.
+/// The length of the abbreviated hash, enough to be unique in this project.
 const DIGITS: usize = 10;
 /// The directories of the binary's crates. A test compares them with Cargo's dependency tree.
 const CRATES: [&str; 14] = [
@@ -52,7 +53,7 @@ fn main() {
         commit => format!("{version} ({commit})"),
     };
     let slow_build = slow_build().unwrap_or_default();
-    // After the words that scripts read, and on the same line.
+    // The build kind follows the fields that scripts parse, on the same line.
     let version = match slow_build {
         "" => version,
         build => format!("{version} [{build} build]"),
@@ -121,7 +122,7 @@ fn named(hash: &str, is_changed: bool) -> Option<String> {
     })
 }
 
-/// As ZooKeeper's servers say it of themselves.
+/// Returns the commit time, in the format in which ZooKeeper reports its build time.
 fn time() -> Option<String> {
     is_ours()?;
     git(&[
@@ -132,14 +133,15 @@ fn time() -> Option<String> {
     ])
 }
 
-/// An archive that was unpacked in somebody else's repository has nothing to do with that.
+/// Returns `None` unless this is Quorate's own repository. A source archive may have been unpacked
+/// inside an unrelated one.
 fn is_ours() -> Option<()> {
     (git(&["rev-parse", "--show-prefix"])? == "cli/").then_some(())
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
     let mut git = Command::new("git");
-    // Git tells its hooks where things are, and means other folders than this one.
+    // Git sets these variables for its hooks, and they do not apply to this directory.
     for variable in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX"] {
         git.env_remove(variable);
     }

@@ -1,10 +1,12 @@
-//! How long writes pause when the leader is killed, and what clients of the other servers notice.
+//! Measures how long writes stall when the leader is killed, and the effect on the clients of the
+//! surviving servers.
 //!
-//! Clients on every server write without a pause, one request at a time each, and note when they were
-//! acknowledged. The leader is killed (SIGKILL) again and again; after each kill the longest time that
-//! any client of a surviving server went without an acknowledgement is the gap. A client whose
-//! connection ends opens another on the same server as soon as that lets it, which flatters servers
-//! that drop their clients: real ones wait between attempts. Settings are at their defaults.
+//! Clients on every server write continuously, one request at a time each, and record the time of
+//! each acknowledgement. The leader is killed repeatedly with SIGKILL. For each kill, the gap is
+//! the longest time that any client of a surviving server went without an acknowledgement. A
+//! disconnected client reconnects to the same server as soon as the server accepts it. This favours
+//! servers that drop their clients, because real clients back off between attempts. The servers run
+//! with default settings.
 
 use std::time::{Duration, Instant};
 
@@ -19,13 +21,13 @@ use crate::servers::{Programs, Servers, System};
 use crate::table::{markdown, percentile};
 
 const SERVERS: usize = 3;
-/// To elect a leader, and to serve again.
+/// The timeout for electing a leader, and for resuming service.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two attempts at anything.
+/// The interval between retries and between polls.
 const RETRY: Duration = Duration::from_millis(10);
-/// How long clients are watched after all of them write again: a second pause would count.
+/// How long clients are observed after all have resumed writing, to catch a second stall.
 const AFTERMATH: Duration = Duration::from_millis(1_500);
-/// How long all is well between a restart and the next kill.
+/// How long the ensemble runs undisturbed between a restart and the next kill.
 const CALM: Duration = Duration::from_millis(1_000);
 
 #[derive(Args, Debug)]
@@ -73,7 +75,7 @@ pub(crate) async fn failover(args: &FailoverArgs) -> Result<String> {
     ))
 }
 
-/// A row of the table.
+/// Runs all kills against one system and returns its table row.
 async fn measure(servers: &mut Servers, args: &FailoverArgs) -> Result<Vec<String>> {
     let name = servers.system;
     let mut clients = Vec::new();
@@ -95,7 +97,7 @@ async fn measure(servers: &mut Servers, args: &FailoverArgs) -> Result<Vec<Strin
         errors += errors_now;
         lost += lost_now;
     }
-    // Their errors are figures here.
+    // Drop the probes instead of calling `stop`: their errors are results here, not failures.
     drop(clients);
     gaps.sort_unstable();
     let mut row = vec![name.to_string(), gaps.len().to_string()];
@@ -107,8 +109,9 @@ async fn measure(servers: &mut Servers, args: &FailoverArgs) -> Result<Vec<Strin
     Ok(row)
 }
 
-/// Kills the leader, waits until all clients of the others write again, and starts it again. Returns the
-/// longest gap that one of those clients saw, and their errors and connections lost.
+/// Kills the leader, waits until all clients of the surviving servers resume writing, and restarts
+/// the killed server. Returns the longest gap among those clients, their error count and their
+/// number of lost connections.
 async fn kill_leader(servers: &mut Servers, clients: &[Probe]) -> Result<(Duration, usize, usize)> {
     let since = Instant::now();
     let leader = loop {
@@ -123,11 +126,11 @@ async fn kill_leader(servers: &mut Servers, clients: &[Probe]) -> Result<(Durati
     for seen in &survivors {
         *seen.lock() = Seen::default();
     }
-    // So that every client has acknowledgements on both sides of the kill.
+    // Give every client time to record acknowledgements before the kill.
     sleep(CALM).await;
     let killed = Instant::now();
     servers.kill(leader);
-    // Of a write sent before, only the reply may have been missing.
+    // Count only writes sent after the kill: an earlier one may already have been committed.
     let writes_again = |seen: &&Shared<Seen>| {
         let last = seen.lock().answers.last().copied();
         last.is_some_and(|(sent, _)| sent > killed)
@@ -148,7 +151,8 @@ async fn kill_leader(servers: &mut Servers, clients: &[Probe]) -> Result<(Durati
     Ok(noticed)
 }
 
-/// The longest time without an answer that ended after `from`, or has not ended `now`.
+/// Returns the longest interval without a response that ended after `from` or is still open at
+/// `now`.
 fn longest_gap(answers: &[(Instant, Instant)], from: Instant, now: Instant) -> Duration {
     let moments = answers.iter().map(|(_, at)| *at);
     let ends = moments.clone().skip(1).chain([now]);
@@ -168,7 +172,7 @@ mod tests {
         let answers = [0, 500, 510, 900, 905].map(|at| (begun + ms(at), begun + ms(at + 1)));
         let (killed, now) = (begun + ms(520), begun + ms(910));
         assert_eq!(longest_gap(&answers, killed, now), ms(390));
-        // It goes on.
+        // The last gap is still open.
         assert_eq!(longest_gap(&answers, killed, begun + ms(2_906)), ms(2_000));
     }
 }

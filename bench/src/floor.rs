@@ -1,13 +1,13 @@
-//! The floor: a server that does nothing but what no durable server can leave out.
+//! The floor: a baseline server that does only the work that no durable server can avoid.
 //!
-//! It speaks just enough of the protocol to be driven like any other server. Writes are appended to
-//! one log file with group commit: it reads what has arrived on all connections, writes it to the
-//! log with one call, calls fdatasync once, and only then replies. It keeps no tree, checks nothing
-//! and answers reads with fixed data. So its figures are the ceiling that this machine, this disk
-//! and this load generator allow; it is no server to keep anything in.
+//! It implements just enough of the protocol for the load generator. Writes use group commit: the
+//! server reads the pending requests of all connections, appends them to one log file in a single
+//! call, calls fdatasync once, and then replies. It keeps no tree, validates nothing and answers
+//! reads with fixed data. Its results are therefore an upper bound for this machine, disk and load
+//! generator. It cannot be used to store data.
 //!
-//! The log is written in advance and used round and round, as servers that recycle their log
-//! segments do: no block is allocated while measuring.
+//! The log is preallocated and reused as a ring, as in servers that recycle their log segments, so
+//! no blocks are allocated during a measurement.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -30,7 +30,7 @@ const INPUT_BYTES: usize = 64 << 10;
 struct Floor {
     log: File,
     log_at: u64,
-    /// Where the log starts again at the front.
+    /// The size at which the log wraps around.
     log_bytes: u64,
     uncommitted: Vec<u8>,
     data: Vec<u8>,
@@ -38,8 +38,8 @@ struct Floor {
     sessions: i64,
 }
 
-/// Serves until the process is ended; every get returns `data_bytes` of data. The runtime has one thread:
-/// group commit relies on that.
+/// Serves until the process is terminated. Every get returns `data_bytes` of data. Group commit
+/// requires a single-threaded runtime.
 pub(crate) async fn serve(
     listener: TcpListener,
     dir: &Path,
@@ -86,7 +86,7 @@ async fn serve_client(mut stream: TcpStream, floor: &Shared<Floor>) -> Result<()
             floor.lock().answer(&frame, &mut output)?;
         }
         if !floor.lock().uncommitted.is_empty() {
-            // All other connections that are ready are read first; then one commits for all.
+            // Let the other ready connections read first, so that one commit covers them all.
             tokio::task::yield_now().await;
             floor.lock().commit()?;
         }
@@ -120,7 +120,7 @@ impl Floor {
         write_frame(out, |out| {
             jute::encode(&ReplyHeader { xid, zxid, err }, out)?;
             match op {
-                // The path, which the body starts with, its length included.
+                // Echo the length-prefixed path at the start of the request body.
                 OpCode::Create | OpCode::Sync => {
                     let length = body
                         .first_chunk()

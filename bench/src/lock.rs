@@ -1,8 +1,8 @@
-//! How fast a lock goes from hand to hand: contenders, each with a session of its own, that queue
-//! for it, and on getting it release it and queue again.
+//! Measures lock handover. Each contender has its own session and repeatedly queues for the lock,
+//! acquires it and releases it.
 //!
-//! That two hold it at a time fails the run. What is measured is how often it changes
-//! hands, and how long from the moment its holder lets go until the next one knows it has it.
+//! The results are the handover rate and the latency from a release until the next holder learns
+//! that it has the lock. The run fails if two contenders hold the lock concurrently.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const EPHEMERAL_SEQUENTIAL: i32 = 3;
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 const UNLOCK: &str = "/v3lockpb.Lock/Unlock";
 
-/// When a lock was last let go; `None` while somebody holds it.
+/// When the lock was last released, or `None` while it is held.
 type Released = Shared<Option<Instant>>;
 
 /// Records a handover, and keeps the lock for `span`. The other contenders run meanwhile, so a second holder is detected.
@@ -78,9 +78,9 @@ pub(crate) async fn measure(job: &Job<'_>, is_etcd: bool) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// The lock of ZooKeeper's "Recipes" page, step by step as it stands there: an ephemeral sequential
-/// znode, the list of children, a watch on the one in front, and the list again when that is gone. Who
-/// waits when the time is up stays until it has had its turn.
+/// Contends with the lock from ZooKeeper's "Recipes" page, following its steps exactly: create an
+/// ephemeral sequential znode, list the children, watch the predecessor, and list again once that
+/// is deleted. A contender that is queued when the run ends still waits for its turn.
 async fn contend(
     mut session: Session,
     lock: String,
@@ -100,8 +100,8 @@ async fn contend(
                 break;
             };
             let exists = Request::Exists(Watched { path, watch: true });
-            // If it has gone since it was listed, the watch that this has left is for its creation, which
-            // never comes.
+            // If the predecessor was deleted after the listing, `exists` has set a watch for its
+            // creation, which never fires.
             if session.call(&exists).await?.0 == 0 {
                 session.reply(Xid::NOTIFICATION).await?;
             }
@@ -112,8 +112,8 @@ async fn contend(
     session.close().await
 }
 
-/// etcd's own service of locks, which does on the server what its client library's package
-/// `concurrency` does: a key with a lease, and a watch on the youngest one that is older.
+/// Contends through etcd's lock service, the server-side equivalent of its client's `concurrency`
+/// package: a key with a lease, and a watch on the preceding key.
 async fn contend_at_etcd(
     channel: Channel,
     lease: i64,
@@ -140,7 +140,7 @@ mod tests {
     use crate::load::Stop;
 
     #[tokio::test]
-    async fn a_lock_that_two_hold_fails_the_run() {
+    async fn two_concurrent_holders_fail_the_run() {
         let stop = Stop::After(Duration::from_secs(60));
         let tally = shared(Tally::new(Duration::ZERO, stop));
         let released = shared(Some(Instant::now()));

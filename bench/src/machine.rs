@@ -1,4 +1,5 @@
-//! What the kernel says: the machine's shape, which every figure depends on, and what a process uses.
+//! Hardware details, on which every result depends, and process resource usage, as reported by the
+//! kernel.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -17,8 +18,8 @@ const FSYNC_BYTES: usize = 4096;
 /// Clock ticks per second in `/proc/<pid>/stat`: fixed at 100 for user space on Linux.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// One line: cores, processor, memory, kernel, the file system of `dir`, and how long it takes to
-/// write 4 KiB over existing blocks and to fdatasync. Creates `dir` if it is missing.
+/// Describes the machine in one line: cores, processor, memory, kernel, the file system of `dir`,
+/// and the latency of a 4 KiB overwrite followed by fdatasync. Creates `dir` if it is missing.
 pub(crate) fn describe(dir: &Path) -> Result<String> {
     fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
     let read = |path| fs::read_to_string(path).unwrap_or_default();
@@ -49,7 +50,8 @@ pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
     report.lines().nth(1)?.trim().parse().ok()
 }
 
-/// What a program has printed, on either of its outputs; nothing if it fails, or is not installed.
+/// Runs a program and returns its standard output followed by its standard error. Returns an empty
+/// string if the program fails or is not installed.
 pub(crate) fn said(program: impl AsRef<OsStr>, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().ok();
     let output = output.filter(|output| output.status.success());
@@ -58,7 +60,7 @@ pub(crate) fn said(program: impl AsRef<OsStr>, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&printed).trim().to_owned()
 }
 
-/// Microseconds, sorted.
+/// Returns sorted latencies of a write followed by fdatasync, in microseconds.
 fn fsync_latency(dir: &Path) -> Result<Vec<u128>> {
     let path = dir.join("fsync-latency");
     let file = File::create(&path)?;
@@ -76,11 +78,11 @@ fn fsync_latency(dir: &Path) -> Result<Vec<u128>> {
     Ok(spans_us)
 }
 
-/// Of a process, in kibibytes.
+/// The resident memory of a process, in kibibytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Memory {
     pub(crate) rss_kib: u64,
-    /// The most it has been.
+    /// The peak resident size.
     pub(crate) rss_peak_kib: u64,
 }
 
@@ -103,14 +105,14 @@ fn unknown(pid: u32, field: &str) -> String {
     format!("process {pid} does not show {field}; is it running, and owned by this user?")
 }
 
-/// The number in a line such as `VmRSS:     1234 kB`.
+/// Parses the number in a line such as `VmRSS:     1234 kB`.
 fn kib(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines();
     let line = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// User and system time of all threads so far, in steps of 10 ms.
+/// Returns the user and system CPU time of all threads of a process, with 10 ms resolution.
 pub(crate) fn cpu(pid: u32) -> Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let ticks = cpu_ticks(&stat).with_context(|| unknown(pid, "stat"))?;
@@ -122,11 +124,11 @@ pub(crate) fn own_cpu() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-/// Of the threads of a process that have this name.
+/// Returns the CPU time of the threads named `name` in a process.
 pub(crate) fn cpu_of_threads(pid: u32, name: &str) -> Result<Duration> {
     let mut ticks = 0;
     for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
-        // It may have ended since.
+        // The thread may have exited since it was listed.
         let stat = fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
         if stat.contains(&format!("({name})")) {
             ticks += cpu_ticks(&stat).unwrap_or(0);
@@ -135,14 +137,14 @@ pub(crate) fn cpu_of_threads(pid: u32, name: &str) -> Result<Duration> {
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
 }
 
-/// Of several processes together; `None` for none.
+/// Returns the total CPU time of several processes, or `None` if `pids` is empty.
 pub(crate) fn cpu_of(pids: &[u32]) -> Result<Option<Duration>> {
     let used: Duration = pids.iter().map(|pid| cpu(*pid)).sum::<Result<_>>()?;
     Ok((!pids.is_empty()).then_some(used))
 }
 
-/// Fields 14 and 15 of proc(5)'s stat. Field 2, the name, may hold spaces, but ends with the last
-/// parenthesis.
+/// Sums fields 14 and 15 (`utime` and `stime`) of `stat`; see proc(5). Field 2, the name, may
+/// contain spaces, but ends at the last parenthesis.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let fields = after_name.split_whitespace().skip(11).take(2);
@@ -155,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_lines_are_understood() {
+    fn parses_proc_status_and_stat() {
         let status = "Name:\tx\nVmHWM:\t    2048 kB\nVmRSS:\t    1024 kB\n";
         assert_eq!(kib(status, "VmRSS"), Some(1024));
         assert_eq!(kib(status, "VmHWM"), Some(2048));
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn this_very_process_has_memory() {
+    fn memory_reports_the_current_process() {
         let memory = memory(std::process::id()).unwrap();
         assert!(memory.rss_kib > 0);
         assert!(memory.rss_peak_kib >= memory.rss_kib);

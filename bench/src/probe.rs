@@ -1,5 +1,5 @@
-//! A client that writes all the time, and notes when it sent each request and when the answer came. It has
-//! a thread of its own, so that it measures the server and not what else this program does.
+//! A client that sends requests continuously and records when each was sent and answered. It runs
+//! on its own thread so that the load generator's other work does not distort its measurements.
 
 use std::net::SocketAddr;
 use std::thread::{self, JoinHandle};
@@ -16,24 +16,24 @@ use crate::load::Shared;
 use crate::session::Session;
 use crate::workload::{create, set_data, unwatched};
 
-/// Between two attempts to connect.
+/// The delay between connection attempts.
 const RETRY: Duration = Duration::from_millis(10);
 const DATA: [u8; 100] = [7; 100];
 
 pub(crate) struct Probe {
     pub(crate) server: SocketAddr,
     pub(crate) seen: Shared<Seen>,
-    /// The probe ends when this is dropped.
+    /// Dropping this sender stops the probe.
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<()>>,
 }
 
-/// What a probe has noticed.
+/// The observations of a probe.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// When requests were sent and answered, in order.
+    /// The send and response times of successful requests, in order.
     pub(crate) answers: Vec<(Instant, Instant)>,
-    /// Requests that were refused or not answered, and why the last of them was not.
+    /// The number of requests that were rejected or got no response.
     pub(crate) errors: usize,
     pub(crate) lost: usize,
     last_error: Option<anyhow::Error>,
@@ -53,8 +53,8 @@ impl Seen {
 }
 
 impl Probe {
-    /// Writes to a znode of its own, and pauses for so long after each answer. With a pause, it pings in
-    /// turn with the writes.
+    /// Starts a probe that writes to its own znode and sleeps for `pause` after each response. If
+    /// `pause` is not zero, writes alternate with pings.
     pub(crate) async fn start(server: SocketAddr, name: &str, pause: Duration) -> Result<Self> {
         let path = format!("/probe-{}-{name}", server.port());
         let mut session = Session::open(server).await?;
@@ -66,7 +66,7 @@ impl Probe {
         Ok(Self::asking(server, requests, pause))
     }
 
-    /// One that only reads.
+    /// Starts a read-only probe.
     pub(crate) fn reading(server: SocketAddr, pause: Duration) -> Self {
         let read = Request::GetData(unwatched("/".to_owned()));
         Self::asking(server, vec![read], pause)
@@ -92,7 +92,7 @@ impl Probe {
         }
     }
 
-    /// Ends it; what went wrong for it on the way is an error.
+    /// Stops the probe. Returns the last error if any of its requests failed.
     pub(crate) fn stop(self) -> Result<()> {
         drop(self.stop);
         let ended = self.thread.join();
@@ -104,7 +104,7 @@ impl Probe {
     }
 }
 
-/// A connection that ends is followed by another, as soon as the server lets it.
+/// Sends `requests` in a loop, reconnecting as soon as possible after a connection loss.
 async fn keep_asking(
     server: SocketAddr,
     requests: &[Request],

@@ -1,5 +1,5 @@
-//! A session, for all but the measured requests: setting a run up, cleaning up after it, locks, and
-//! clients that ask one thing at a time.
+//! A simple ZooKeeper session for work outside the main load loop: setup, cleanup, locks, and
+//! clients that send one request at a time.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,16 +19,16 @@ use crate::error::{WrongAnswer, code_name};
 use crate::stream::{Stream, connect};
 use crate::workload::{encode_request, unwatched};
 
-/// Asked for; a measured run never leaves a connection silent for nearly this long.
+/// The requested session timeout, far longer than any connection is idle during a run.
 const TIMEOUT_MS: i32 = 30_000;
-/// A server that is silent for longer is stuck.
+/// A server that is silent for longer than this is considered stuck.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Bytes written before the replies to them are read. Well below what socket buffers take on both
-/// sides, or server and client could wait for each other.
+/// The bytes of requests written before their replies are read. Must stay well below the socket
+/// buffer sizes on both sides, or the server and the client could deadlock.
 const BATCH_BYTES: usize = 128 << 10;
-/// Sessions that are opened or closed together.
+/// The number of sessions that are opened or closed concurrently.
 pub(crate) const AT_ONCE: usize = 64;
-/// More than any reply a run asks for; a longer one is a broken stream.
+/// Larger than any reply in a run. A longer frame indicates a corrupt stream.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Length, xid, zxid and error code.
 pub(crate) const REPLY_HEADER_BYTES: usize = LENGTH_BYTES + 16;
@@ -40,7 +40,7 @@ pub(crate) struct Session {
     pub(crate) next_xid: i32,
 }
 
-/// The frame that asks for a new session.
+/// Encodes the connect request for a new session.
 pub(crate) fn hello(timeout_ms: i32) -> Result<BytesMut> {
     let request = ConnectRequest {
         protocol_version: 0,
@@ -55,13 +55,13 @@ pub(crate) fn hello(timeout_ms: i32) -> Result<BytesMut> {
     Ok(out)
 }
 
-/// The header of the reply at the front of `input`, and how long the body behind it is; `None` if it is not
-/// there in full. Read where it lies: cutting off each reply would cost the measured loop more than that.
+/// Returns the header and body length of the first reply in `input`, or `None` if that reply is
+/// incomplete. Parses in place, because splitting off each reply would slow the measured loop.
 pub(crate) fn peek_reply(input: &[u8]) -> Result<Option<(ReplyHeader, usize)>, WrongAnswer> {
     let Some(length) = input.first_chunk::<LENGTH_BYTES>() else {
         return Ok(None);
     };
-    // A negative one is too long as well.
+    // Read as unsigned, a negative length also exceeds the limit.
     let length = u32::from_be_bytes(*length) as usize;
     if length > REPLY_BYTES_MAX {
         return Err(WrongAnswer(format!("a reply announces {length} bytes")));
@@ -95,7 +95,7 @@ impl Session {
         closed.buffer_unordered(AT_ONCE).try_collect().await
     }
 
-    /// Asks for a session of so long on a connection, without waiting for the answer.
+    /// Requests a session with the given timeout on `stream`, without waiting for the response.
     pub(crate) async fn over(stream: Stream, timeout_ms: i32) -> Result<Self> {
         let mut session = Self {
             stream,
@@ -119,26 +119,26 @@ impl Session {
         Ok(())
     }
 
-    /// One request, and its reply's error code and body.
+    /// Sends a request and returns the error code and body of its reply.
     pub(crate) async fn call(&mut self, request: &Request) -> Result<(i32, BytesMut)> {
         let xid = self.send(request).await?;
         self.reply(xid).await
     }
 
-    /// One request that has to succeed, and its reply's body.
+    /// Sends a request that must succeed, and returns the body of its reply.
     pub(crate) async fn ask(&mut self, request: &Request) -> Result<BytesMut> {
         let xid = self.send(request).await?;
         self.success(xid, request.op()).await
     }
 
-    /// Returns once this server has applied whatever the ensemble had acknowledged before.
+    /// Waits until this server has applied every write that the ensemble had acknowledged.
     pub(crate) async fn sync(&mut self) -> Result<()> {
         let path = "/".to_owned();
         let sync = Request::Sync(PathOnly { path });
         self.ask(&sync).await.map(drop)
     }
 
-    /// Sends all requests in order, many at a time; each has to succeed.
+    /// Sends the requests in order, in pipelined batches. Every request must succeed.
     pub(crate) async fn pipeline(
         &mut self,
         requests: impl IntoIterator<Item = Request>,
@@ -159,7 +159,7 @@ impl Session {
         Ok(())
     }
 
-    /// The names of a znode's children; none if it does not exist.
+    /// Returns the names of a znode's children, or an empty list if the znode does not exist.
     pub(crate) async fn children(&mut self, path: &str) -> Result<Vec<String>> {
         let request = Request::GetChildren(unwatched(path.to_owned()));
         match self.call(&request).await? {
@@ -189,10 +189,10 @@ impl Session {
         Ok(xid)
     }
 
-    /// The body of the reply that is due, which has to be a success.
+    /// Reads the reply to `due`, which must be a success, and returns its body.
     async fn success(&mut self, due: Xid, op: OpCode) -> Result<BytesMut> {
         let (mut code, body) = self.reply(due).await?;
-        // A multi that has failed says so in its results only.
+        // A failed multi reports its error only in the per-operation results.
         if code == 0
             && op == OpCode::Multi
             && let Response::Multi(results) = Response::decode(op, &body)?
@@ -207,7 +207,8 @@ impl Session {
         Ok(body)
     }
 
-    /// The error code and body of the reply that is due, or of the notification.
+    /// Reads the next reply or notification, whose xid must be `due`, and returns its error code
+    /// and body.
     pub(crate) async fn reply(&mut self, due: Xid) -> Result<(i32, BytesMut)> {
         let (header, body_bytes) = loop {
             match peek_reply(&self.input)? {
@@ -234,7 +235,7 @@ impl Session {
     pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<()> {
         let written = timeout(SILENCE_MAX, self.stream.write_all(bytes)).await?;
         written.context("sending a request")?;
-        // TLS may hold back what the system did not take at once.
+        // TLS may buffer data that the socket did not accept immediately.
         self.stream.flush().await.context("sending a request")
     }
 }
@@ -244,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_is_found_exactly_when_it_is_there_in_full() {
+    fn peek_reply_returns_only_complete_replies() {
         let header = ReplyHeader {
             xid: Xid(5),
             zxid: Zxid(7),
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_no_reply_can_have_are_errors() {
+    fn peek_reply_rejects_invalid_lengths() {
         for length in [-1, 0, 15, i32::MAX] {
             let input = [&length.to_be_bytes()[..], &[0; 40]].concat();
             assert!(peek_reply(&input).is_err(), "length {length}");

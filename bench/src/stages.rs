@@ -1,10 +1,11 @@
-//! Where the time of a request goes, by the servers' own histograms.
+//! Breaks request latency down by stage, using the servers' own histograms.
 //!
-//! One client asks one thing at a time, so nothing waits for others. Before and after, the page for
-//! Prometheus tells how long writes have taken up to each stage; the difference belongs to this run.
+//! One client sends one request at a time, so there is no queueing. The Prometheus metrics, which
+//! give the time that writes took to reach each stage, are scraped before and after the run. The
+//! difference is attributed to the run.
 //!
-//! Then many clients ask at once, and the processor time of a request is parted into what one thread has to do and
-//! what any can: that bounds what more cores give.
+//! Then many clients send requests concurrently, and the CPU time per request is split into
+//! single-threaded work and work that any thread can do. This bounds the gain from more cores.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -31,8 +32,9 @@ pub(crate) struct StagesArgs {
     programs: Programs,
 }
 
-/// The histograms, with their labels. From the arrival of a write: on its way to the log, on disk on a
-/// majority, visible, answered. Then what the sync of the log took of it.
+/// Histogram names and labels. The first four measure from the arrival of a write until it is
+/// proposed, durable on a majority, applied and answered. The last is the log sync's part of that
+/// time.
 const STAGES: [(&str, &str); 5] = [
     ("write", r#"{stage="proposed"}"#),
     ("write", r#"{stage="committed"}"#),
@@ -54,7 +56,7 @@ pub(crate) async fn stages(args: &StagesArgs) -> Result<String> {
         cost(&alone, 0, 0, Op::Get, "get at the only server", seconds).await?,
     ];
     alone.stop().await?;
-    // A read is the same wherever it is asked.
+    // Reads are not measured again, because they cost the same on every server.
     let three = Servers::start(programs, System::Quorate, 3).await?;
     let leader = three.leader().await?;
     for (server, what) in [
@@ -79,7 +81,7 @@ pub(crate) async fn stages(args: &StagesArgs) -> Result<String> {
     Ok(markdown(heading, &rows) + "\n" + &markdown(of_costs, &costs))
 }
 
-/// What a request to one server costs the `measured` one.
+/// Measures the CPU time that the `measured` server spends per request sent to the `asked` server.
 async fn cost(
     servers: &Servers,
     asked: usize,
@@ -117,7 +119,7 @@ async fn cost(
     Ok(std::iter::once(what.to_owned()).chain(row).collect())
 }
 
-/// The number behind the beginning of a line.
+/// Returns the value of the metric line that starts with `line`.
 fn value(page: &str, line: &str) -> Option<f64> {
     let mut lines = page.lines();
     lines.find_map(|found| found.strip_prefix(line)?.parse().ok())
@@ -153,7 +155,7 @@ async fn measure(
     Ok(std::iter::once(what.to_owned()).chain(row).collect())
 }
 
-/// What a histogram has got between two looks at the page.
+/// Returns the mean, in microseconds, of the samples that a histogram gained between two scrapes.
 fn mean_us(before: &str, after: &str, (name, labels): (&str, &str)) -> Option<f64> {
     let added = |kind| {
         let line = format!("quorate_{name}_seconds_{kind}{labels} ");
@@ -163,7 +165,7 @@ fn mean_us(before: &str, after: &str, (name, labels): (&str, &str)) -> Option<f6
     Some(added("sum")? / count * 1e6)
 }
 
-/// A server's page for Prometheus.
+/// Scrapes a server's Prometheus metrics.
 async fn metrics(page: SocketAddr) -> Result<String> {
     let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let answer = ask(page, request).await.context("asking for the metrics")?;
@@ -176,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stage_takes_what_was_added_since_by_as_many_as_were() {
+    fn stage_mean_covers_only_the_samples_between_two_scrapes() {
         let page = |sum: &str, count: &str| {
             let stage = r#"{stage="sent"}"#;
             format!(

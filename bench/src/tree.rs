@@ -1,4 +1,4 @@
-//! The subtree a run works on: made before it, removed after it.
+//! The subtree that a run operates on, created before the run and removed after it.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -12,14 +12,14 @@ use crate::machine::{self, Memory};
 use crate::session::Session;
 use crate::workload::{CHILD_DIGITS, PARENT_DIGITS, Shape, create};
 
-/// Operations in one multi while filling and cleaning up, and how much data they may have: a request
-/// stays below the 1 MiB that servers accept.
+/// Limits on the operations and data in one multi during filling and cleanup. They keep a request
+/// below the 1 MiB that servers accept.
 const MULTI_OPS: usize = 100;
 const MULTI_DATA_BYTES: usize = 800 << 10;
 /// Children of one parent in a filled tree.
 const CHILDREN_PER_PARENT: u32 = 1_000;
 
-/// A path that no other run on this machine has.
+/// Returns a root path that no other run on this machine uses.
 pub(crate) fn unique_root() -> String {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let nanos = since_epoch.unwrap_or_default().subsec_nanos();
@@ -27,7 +27,7 @@ pub(crate) fn unique_root() -> String {
     format!("/quorate-bench-{unique:08x}")
 }
 
-/// A subtree of its own on a server, or on all servers of an ensemble; with etcd, keys of these names.
+/// A run's private subtree on a server or ensemble. With etcd, the paths are used as key names.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     pub(crate) servers: Vec<SocketAddr>,
@@ -37,7 +37,7 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Only the names.
+    /// Chooses the paths without creating any znodes.
     pub(crate) fn new(servers: &[SocketAddr], shape: Shape) -> Self {
         Self {
             servers: servers.to_vec(),
@@ -46,7 +46,7 @@ impl Tree {
         }
     }
 
-    /// The parent of the znode of that number: round robin, so that none gets more than others.
+    /// Returns the parent path of znode `number`. Znodes are spread round-robin over the parents.
     pub(crate) fn parent(&self, number: u32) -> String {
         let parent = number % self.shape.parents;
         format!("{}/p{parent:0PARENT_DIGITS$}", self.root)
@@ -56,7 +56,7 @@ impl Tree {
         format!("{}/n{number:0CHILD_DIGITS$}", self.parent(number))
     }
 
-    /// Makes the root, the parents and the keys. Every one of the servers has them afterwards.
+    /// Creates the root, the parents and the keys, and waits until every server has applied them.
     pub(crate) async fn make(servers: &[SocketAddr], shape: Shape) -> Result<Self> {
         let tree = Self::new(servers, shape);
         let mut session = Session::open(servers[0]).await?;
@@ -78,7 +78,8 @@ impl Tree {
         Ok(tree)
     }
 
-    /// A server of an ensemble may not have applied yet what another has acknowledged.
+    /// Syncs every server, because one may not yet have applied writes that another has
+    /// acknowledged.
     async fn settle(&self) -> Result<()> {
         for server in self.servers.iter().filter(|_| self.servers.len() > 1) {
             let mut session = Session::open(*server).await?;
@@ -88,7 +89,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes it, with all that runs have created in it.
+    /// Removes the subtree, including the znodes that runs have created in it.
     pub(crate) async fn remove(&self) -> Result<()> {
         self.settle().await?;
         let mut session = Session::open(self.servers[0]).await?;
@@ -112,18 +113,18 @@ pub(crate) fn delete(path: String) -> Delete {
     Delete { path, version: -1 }
 }
 
-/// How long it took to load a tree, and what it costs the server in memory.
+/// The time taken to load a tree, and the server memory that it uses.
 #[derive(Debug)]
 pub(crate) struct Filled {
-    /// All of it in words.
+    /// A one-line, human-readable summary.
     pub(crate) line: String,
     pub(crate) elapsed: Duration,
-    /// Afterwards; 0 if the process was not named.
+    /// The server's memory after loading, or 0 if no process ID was given.
     pub(crate) memory: Memory,
     pub(crate) bytes_per_znode: u64,
 }
 
-/// Creates `keys` znodes under parents of 1,000 children each, and leaves them there.
+/// Creates `keys` znodes under parents of 1,000 children each, and does not remove them.
 pub(crate) async fn fill(
     server: SocketAddr,
     keys: u32,

@@ -1,7 +1,7 @@
-//! Signatures: those that the TLS library knows, and others that Java makes and takes.
+//! Signature algorithms: those of the TLS library, plus others that Java produces and accepts.
 //!
-//! ring has each elliptic curve with the hash of its own length only, and no P-521. Those come from `RustCrypto`, whose
-//! code is slower, and only used where ring has none.
+//! ring supports each elliptic curve only with the hash of matching length, and lacks P-521. The
+//! missing combinations come from `RustCrypto`, which is slower and is used only for those.
 
 use std::sync::LazyLock;
 
@@ -18,7 +18,7 @@ use crate::refusal::number;
 
 pub(crate) type Way = &'static dyn SignatureVerificationAlgorithm;
 
-/// Those of the TLS library.
+/// The algorithms that the TLS library supports.
 pub(crate) static KNOWN: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| library::default_provider().signature_verification_algorithms);
 
@@ -38,7 +38,7 @@ static MORE: &[Way] = &[
     &Ecdsa(Curve::P256, alg_id::ECDSA_SHA512, &digest::SHA512),
 ];
 
-/// Ways in which somebody with enough machines can make others' certificates.
+/// Algorithms whose signatures an attacker with enough computing power can forge.
 static WEAK: &[Way] = &[
     &Rsa(
         RSA_SHA1,
@@ -57,17 +57,17 @@ static WEAK: &[Way] = &[
     &Ecdsa(Curve::P521, ECDSA_SHA1, &digest::SHA1_FOR_LEGACY_USE_ONLY),
 ];
 
-/// What a signature on a certificate is worth.
+/// The result of verifying a certificate's signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signature {
     Good,
-    /// It is the issuer's, or that of somebody who has forged it.
+    /// The signature verifies, but only with an algorithm that allows forgery.
     Weak,
     Wrong,
     Unsupported,
 }
 
-/// Whether the owner of `issuer` has signed a certificate.
+/// Verifies the signature on `certificate` with the `issuer` key.
 pub(crate) fn signature(issuer: &PublicKey<'_>, certificate: &Certificate<'_>) -> Signature {
     let mut is_known = false;
     let mut is_valid = |way: &&Way| {
@@ -90,7 +90,7 @@ pub(crate) fn signature(issuer: &PublicKey<'_>, certificate: &Certificate<'_>) -
     }
 }
 
-/// Whether a connection can be proved by this key.
+/// Returns true if the type and size of this key are supported for handshake signatures.
 pub(crate) fn can_prove(key: &PublicKey<'_>) -> bool {
     /// A modulus of 2048 bits, without leading zeros.
     const RSA_BYTES_MIN: usize = 256;
@@ -113,9 +113,9 @@ pub(crate) fn can_prove(key: &PublicKey<'_>) -> bool {
     })
 }
 
-/// The name of an algorithm, for people.
+/// Returns a human-readable name for an algorithm.
 pub(crate) fn name(algorithm: &[u8]) -> String {
-    /// `md5WithRSAEncryption`, `RSASSA-PSS` and `Ed448`, which people do meet.
+    /// `md5WithRSAEncryption`, `RSASSA-PSS` and `Ed448`, which occur in practice.
     const NAMES: [(&[u8], &str); 3] = [
         (
             &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 4],
@@ -132,14 +132,14 @@ pub(crate) fn name(algorithm: &[u8]) -> String {
     found.map_or_else(|| number(id), |(_, name)| (*name).to_owned())
 }
 
-/// What others may prove a connection by, the best first.
+/// Returns the handshake signature schemes accepted from peers, in order of preference.
 pub(crate) fn schemes() -> Vec<SignatureScheme> {
     let mut schemes = KNOWN.supported_schemes();
     schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
     schemes
 }
 
-/// The ways that a scheme stands for. In TLS 1.3 it is the first alone.
+/// Returns the verification algorithms for a scheme. TLS 1.3 allows only the first.
 pub(crate) fn ways(scheme: SignatureScheme) -> Vec<Way> {
     if scheme == SignatureScheme::ECDSA_NISTP521_SHA512 {
         let sha512 = |way: &&Way| way.signature_alg_id() == alg_id::ECDSA_SHA512;

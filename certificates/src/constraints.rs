@@ -1,4 +1,4 @@
-//! The names that an authority may vouch for (RFC 5280, section 4.2.1.10).
+//! Name constraints, which limit the names that a CA may certify (RFC 5280, section 4.2.1.10).
 
 use std::net::IpAddr;
 
@@ -9,10 +9,11 @@ use crate::names::{GeneralName, begins_with, parts, stands_for};
 /// `emailAddress`, 1.2.840.113549.1.9.1.
 const EMAIL: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
 
-/// How many comparisons of names with constraints a certificate may cost. Whoever needs more wants to keep us busy.
+/// The maximum number of name-to-constraint comparisons per certificate, to prevent denial of
+/// service.
 const COMPARISONS_MAX: usize = 250_000;
 
-/// What an authority's certificate says of those below it.
+/// The name constraints that a CA certificate imposes on the certificates below it.
 #[derive(Debug)]
 pub(crate) struct Constraints<'a> {
     permitted: Vec<GeneralName<'a>>,
@@ -32,7 +33,8 @@ impl<'a> Constraints<'a> {
         self.permitted.is_empty() && self.excluded.is_empty()
     }
 
-    /// Whether the authority may vouch for all names of a certificate. `is_host`: its common name may be taken for a host's.
+    /// Returns true if all names of `certificate` satisfy the constraints. `is_host` means that its
+    /// common name may be used as a host name.
     pub(crate) fn allow(
         &self,
         certificate: &Certificate<'_>,
@@ -58,7 +60,7 @@ fn subtrees(all: Option<&[u8]>) -> Result<Vec<GeneralName<'_>>, Malformed> {
     Reader::new(all.unwrap_or_default()).each(|all| {
         let mut subtree = all.enter(tag::SEQUENCE)?;
         let base = GeneralName::read(subtree.element()?)?;
-        // A minimum of 0 is the default; nobody uses others, nor a maximum.
+        // Only the default minimum of 0 is used in practice, and never a maximum.
         let minimum = subtree.take_if(tag::context_bytes(0))?;
         if !subtree.is_empty() || minimum.is_some_and(|minimum| minimum != [0]) {
             return Err(Malformed);
@@ -67,7 +69,7 @@ fn subtrees(all: Option<&[u8]>) -> Result<Vec<GeneralName<'_>>, Malformed> {
     })
 }
 
-/// All names by which somebody may take the certificate for somebody's.
+/// Returns every name that a peer might accept as the certificate's identity.
 fn names<'a>(
     certificate: &Certificate<'a>,
     is_host: bool,
@@ -81,7 +83,8 @@ fn names<'a>(
     for name in common_names {
         let text = String::from_utf8_lossy(name);
         if text.parse::<IpAddr>().is_ok() {
-            // It cannot be compared as an address, but who constrains those does not mean this.
+            // A textual address is not compared. The empty placeholder fails any address
+            // constraint.
             names.push(GeneralName::Address(&[]));
         } else if !text.contains(char::is_whitespace) {
             names.push(GeneralName::Host(name));
@@ -105,7 +108,7 @@ fn is_same_kind(one: GeneralName<'_>, other: GeneralName<'_>) -> bool {
     }
 }
 
-/// Whether a name is below one of the same kind.
+/// Returns true if `name` is in the subtree of `base`, a name of the same kind.
 fn is_within(name: GeneralName<'_>, base: GeneralName<'_>) -> bool {
     match (name, base) {
         (GeneralName::Host(name), GeneralName::Host(base)) => is_host_within(name, base),
@@ -113,7 +116,7 @@ fn is_within(name: GeneralName<'_>, base: GeneralName<'_>) -> bool {
             matches!((parts(name), parts(base)), (Ok(name), Ok(base)) if begins_with(&name, &base))
         }
         (GeneralName::Address(name), GeneralName::Address(base)) => {
-            // An address and its mask.
+            // The base is an address followed by its mask.
             let (base, mask) = base.split_at(base.len() / 2);
             let same = |((name, base), mask): ((&u8, &u8), &u8)| name & mask == base & mask;
             name.len() == base.len()
@@ -135,7 +138,7 @@ fn is_within(name: GeneralName<'_>, base: GeneralName<'_>) -> bool {
     }
 }
 
-/// The same, with doubt counted as yes.
+/// Like `is_within`, but also returns true when in doubt. Used for excluded subtrees.
 fn may_be_within(name: GeneralName<'_>, base: GeneralName<'_>) -> bool {
     match (name, base) {
         (GeneralName::Host(name), GeneralName::Host(excluded)) => {
@@ -153,7 +156,7 @@ fn may_be_within(name: GeneralName<'_>, base: GeneralName<'_>) -> bool {
     }
 }
 
-/// Of a domain without a dot before it, the domain itself is a part.
+/// Matches a DNS name. A base without a leading dot includes the domain itself.
 fn is_host_within(name: &[u8], base: &[u8]) -> bool {
     let Some(at) = name.len().checked_sub(base.len()) else {
         return false;
@@ -166,7 +169,8 @@ fn is_host_within(name: &[u8], base: &[u8]) -> bool {
             || begin.ends_with(b"."))
 }
 
-/// In addresses for mail and in URIs a domain without a dot before it is one host.
+/// Matches the host of an email address or URI. A base without a leading dot matches only that
+/// host.
 fn is_exactly_within(host: &[u8], base: &[u8]) -> bool {
     match base.starts_with(b".") {
         true => is_host_within(host, base),
@@ -174,7 +178,7 @@ fn is_exactly_within(host: &[u8], base: &[u8]) -> bool {
     }
 }
 
-/// The host's name in a URI that has one.
+/// Returns the host name of a URI, if it has one.
 fn host_of(uri: &[u8]) -> Option<&[u8]> {
     let at = uri.windows(3).position(|window| window == b"://")?;
     let rest = &uri[at + 3..];
@@ -200,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_allowed_below_a_permitted_domain_and_outside_of_excluded_ones() {
+    fn hosts_must_be_in_a_permitted_domain_and_in_no_excluded_domain() {
         let domain = GeneralName::Host(b"example.com");
         let below = GeneralName::Host(b".example.com");
         let inner = GeneralName::Host(b"a.example.com");
@@ -227,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_cannot_be_read_is_not_outside_of_an_excluded_one() {
+    fn malformed_name_counts_as_excluded() {
         let excludes = Constraints {
             permitted: vec![],
             excluded: vec![GeneralName::Directory(&[])],
@@ -236,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_mail_and_uris_are_allowed_as_their_constraints_say() {
+    fn constraints_apply_to_ip_addresses_emails_and_uris() {
         use GeneralName::{Address, Email, Other, Uri};
 
         let ten = Address(&[10, 0, 0, 0, 255, 0, 0, 0]);
@@ -264,7 +268,7 @@ mod tests {
                 permitted: vec![],
                 excluded: vec![base],
             };
-            // What cannot be compared is allowed by neither.
+            // A name that cannot be compared fails both permitted and excluded constraints.
             if is_allowed
                 || matches!(name, Other(_) | Address(&[]))
                 || name == Uri(b"urn:example.com")

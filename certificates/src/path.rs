@@ -1,8 +1,9 @@
-//! The way from a certificate that somebody shows to one that is trusted (RFC 5280, section 6).
+//! Path validation from a peer's certificate to a trusted certificate (RFC 5280, section 6).
 //!
-//! The rules are those of Java's PKIX validator, as ZooKeeper's servers and clients use it. Where Java believes what is
-//! not safe, [`Rules::takes_unsafe`] decides: signatures that others can forge; an authority that signs for what its
-//! own certificate is not for; names that a trusted authority may not vouch for by its own certificate.
+//! The rules are those of Java's PKIX validator, as ZooKeeper's servers and clients use it.
+//! [`Rules::takes_unsafe`] controls the unsafe cases that Java accepts: forgeable signatures, a CA
+//! that signs for a purpose that its own certificate does not allow, and names that violate the
+//! trusted certificate's own name constraints.
 //!
 //! `rustls-webpki` builds and verifies the path first. A path that it accepts must also pass the `check_` functions,
 //! because webpki ignores, for example, a CA's `keyUsage` and name constraints on a common name. [`Search`] handles the
@@ -21,12 +22,12 @@ use crate::names::are_same;
 use crate::policies;
 use crate::refusal::{Reason, Refusal, number};
 
-/// How many authorities may stand between the two. Nobody has more than three.
+/// The maximum number of intermediate CAs in a path. Real chains have at most three.
 const AUTHORITIES_MAX: usize = 8;
-/// How often a stranger may have us calculate.
+/// The maximum number of signature verifications that an unauthenticated peer can trigger.
 const SIGNATURES_MAX: usize = 24;
 
-/// What has to hold.
+/// The parameters of a validation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) purpose: Purpose,
@@ -35,7 +36,7 @@ pub(crate) struct Rules {
     pub(crate) takes_unsafe: bool,
 }
 
-/// Finds a way from `shown` to one of `trusted`, by what came with it.
+/// Finds a valid path from `shown` to one of `trusted`, using the intermediates in `others`.
 pub(crate) fn find<'a>(
     rules: Rules,
     shown: Certificate<'a>,
@@ -129,7 +130,7 @@ struct Search<'a, 's> {
 }
 
 impl<'a> Search<'a, '_> {
-    /// Goes on from the last certificate of `path`, which is in order up to there.
+    /// Extends `path`, which is valid so far, from its last certificate to a trusted one.
     fn climb(&mut self, path: &mut Vec<Certificate<'a>>) -> Result<(), Refusal> {
         let last = path[path.len() - 1];
         let mut refusal = Refusal::new(&last, Reason::UnknownIssuer);
@@ -196,7 +197,7 @@ impl<'a> Search<'a, '_> {
     }
 }
 
-/// What has to hold for each certificate but the trusted one.
+/// Runs the checks that apply to every certificate except the trusted one.
 fn check_any(rules: Rules, certificate: &Certificate<'_>) -> Result<(), Refusal> {
     let refuse = |reason| Err(Refusal::new(certificate, reason));
     if rules.now < certificate.not_before {
@@ -217,7 +218,7 @@ fn check_any(rules: Rules, certificate: &Certificate<'_>) -> Result<(), Refusal>
     }
 }
 
-/// Of the one that is shown: it may be an authority's, too.
+/// Checks the peer's own certificate, which is allowed to be a CA certificate.
 fn check_last(rules: Rules, certificate: &Certificate<'_>) -> Result<(), Refusal> {
     check_any(rules, certificate)?;
     let checks = [
@@ -236,7 +237,7 @@ fn check_last(rules: Rules, certificate: &Certificate<'_>) -> Result<(), Refusal
     Ok(())
 }
 
-/// Of those between the two.
+/// Checks an intermediate CA certificate.
 fn check_authority(rules: Rules, certificate: &Certificate<'_>) -> Result<(), Refusal> {
     check_any(rules, certificate)?;
     demand(certificate, certificate.may_sign(), Reason::NoAuthority)
@@ -254,7 +255,8 @@ fn demand(
     }
 }
 
-/// What authorities demand of those below them. The path begins with the certificate that is shown.
+/// Checks the constraints that CAs impose on the certificates below them. `path` starts with the
+/// peer's certificate.
 fn check_path(
     rules: Rules,
     trusted: &Certificate<'_>,
@@ -311,7 +313,7 @@ fn check_names(
     Ok(())
 }
 
-/// As where an authority takes a new key.
+/// Returns true if the subject equals the issuer, as in a CA key rollover.
 fn is_self_issued(certificate: &Certificate<'_>) -> bool {
     are_same(certificate.subject, certificate.issuer)
 }

@@ -1,6 +1,8 @@
-//! Certificate policies: whether a path has one where an authority demands it (RFC 5280, section 6.1).
+//! Certificate policies: checks that a path has a valid policy if a CA requires one (RFC 5280,
+//! section 6.1).
 //!
-//! Any policy will do here, as in ZooKeeper. So of the tree in the RFC only the last row is kept.
+//! As in ZooKeeper, any policy is acceptable, so only the deepest level of the RFC's policy tree is
+//! kept.
 
 use std::collections::BTreeSet;
 
@@ -18,20 +20,21 @@ const EXTENSIONS: [&[u8]; 4] = [
     extension::INHIBIT_ANY_POLICY,
 ];
 
-/// How many more certificates may come before a rule counts; `None`: it never does.
+/// The number of certificates left before a constraint takes effect, or `None` if it never does.
 type Countdown = Option<u32>;
 
 #[derive(Debug)]
 struct State<'a> {
-    /// Those that the next certificate may have. Empty: there is no policy for the path.
+    /// The policies that the next certificate may assert. Empty if the path has no valid policy.
     expected: BTreeSet<&'a [u8]>,
     demanded: Countdown,
     mapping_ends: Countdown,
     any_ends: Countdown,
 }
 
-/// Whether the policies of a path are in order, from the certificate below the trusted one to the last. Where nothing about
-/// them is critical, they may be passed over, as other libraries do it.
+/// Returns true if `path` satisfies its policy constraints. `path` runs from the certificate below
+/// the trusted one to the leaf. As in other libraries, policies are ignored unless a policy
+/// extension is critical.
 pub(crate) fn are_in_order(path: &[Certificate<'_>]) -> Result<bool, Malformed> {
     let is_critical = |it: &Certificate<'_>| EXTENSIONS.iter().any(|id| it.critical(id).is_some());
     if !path.iter().any(is_critical) {
@@ -72,7 +75,7 @@ impl<'a> State<'a> {
         self.demanded == Some(0) && self.expected.is_empty()
     }
 
-    /// Keeps the policies that the certificate has, too.
+    /// Intersects the expected policies with those that the certificate asserts.
     fn take(&mut self, certificate: &Certificate<'a>, counts: bool) -> Result<(), Malformed> {
         let mut kept = BTreeSet::new();
         let policies = certificate.sequence(extension::POLICIES)?;
@@ -87,7 +90,8 @@ impl<'a> State<'a> {
         Ok(())
     }
 
-    /// Has the names of another authority stand for its own.
+    /// Applies the certificate's policy mappings, which replace issuer policies with subject
+    /// policies.
     fn map(&mut self, certificate: &Certificate<'a>) -> Result<(), Malformed> {
         let before = self.expected.clone();
         let mut mappings = certificate.sequence(extension::POLICY_MAPPINGS)?;
@@ -107,7 +111,7 @@ impl<'a> State<'a> {
         Ok(())
     }
 
-    /// Takes the rules for those that follow.
+    /// Applies the certificate's policy constraints to the rest of the path.
     fn constrain(&mut self, certificate: &Certificate<'a>) -> Result<(), Malformed> {
         let mut constraints = certificate.sequence(extension::POLICY_CONSTRAINTS)?;
         let demanded = constraints.take_if(tag::context_bytes(0))?;
@@ -122,7 +126,7 @@ impl<'a> State<'a> {
     }
 }
 
-/// `digits` are those of a number.
+/// Lowers `countdown` to the value of `digits`, the contents of a DER integer, if that is smaller.
 fn sooner(countdown: &mut Countdown, digits: Option<&[u8]>) -> Result<(), Malformed> {
     let Some(digits) = digits else {
         return Ok(());
@@ -130,7 +134,7 @@ fn sooner(countdown: &mut Countdown, digits: Option<&[u8]>) -> Result<(), Malfor
     let number = match digits {
         [] => return Err(Malformed),
         [digit @ 0..=0x7f] => u32::from(*digit),
-        // No path is as long.
+        // Longer than any path.
         _ => u32::MAX,
     };
     *countdown = Some(countdown.map_or(number, |left| left.min(number)));

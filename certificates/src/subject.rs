@@ -1,6 +1,7 @@
-//! Names in certificates, as Java prints them: `X500Principal.getName()` (RFC 2253, with Java's own escapes).
+//! Formats distinguished names like Java's `X500Principal.getName()` (RFC 2253, with Java's own
+//! escapes).
 //!
-//! ACLs that were written for ZooKeeper name a client's subject so, and are compared letter for letter.
+//! ACLs written for ZooKeeper identify a client's subject in this format, and are compared exactly.
 
 use crate::der::{Element, Malformed, Reader, tag};
 use crate::names::Attribute;
@@ -18,8 +19,8 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// The name of the certificate's subject; empty if it has none. `None`: these bytes are no certificate. Whether anybody
-/// believes it is no matter here.
+/// Returns the subject name of a certificate, which is empty if it has no subject, or `None` if the
+/// bytes are not a certificate. Does not check whether the certificate is trusted.
 pub fn subject_of(certificate: &[u8]) -> Option<String> {
     subject(certificate).ok()
 }
@@ -40,11 +41,11 @@ fn subject(certificate: &[u8]) -> Result<String, Malformed> {
     }
 }
 
-/// A name, given without its tag and length.
+/// Formats a DER-encoded name, given without its tag and length.
 pub(crate) fn printed(name: &[u8]) -> Result<String, Malformed> {
     let relative = |name: &mut Reader<'_>| Ok(name.enter(tag::SET)?.each(attribute)?.join("+"));
     let mut parts = Reader::new(name).each(relative)?;
-    // The last part comes first.
+    // RFC 2253 prints the components in reverse order.
     parts.reverse();
     Ok(parts.join(","))
 }
@@ -62,7 +63,7 @@ fn attribute(set: &mut Reader<'_>) -> Result<String, Malformed> {
     })
 }
 
-/// `2.5.4.3`.
+/// Formats an object identifier in dotted notation, such as `2.5.4.3`.
 pub(crate) fn dotted(identifier: &[u8]) -> Option<String> {
     let mut numbers: Vec<u64> = Vec::new();
     let mut number: u64 = 0;
@@ -72,7 +73,7 @@ pub(crate) fn dotted(identifier: &[u8]) -> Option<String> {
             numbers.push(std::mem::take(&mut number));
         }
     }
-    // The first two share a number.
+    // The first two arcs are encoded as one number.
     let both = *numbers.first()?;
     let first = (both / 40).min(2);
     let numbers = [first, both - 40 * first]
@@ -82,7 +83,7 @@ pub(crate) fn dotted(identifier: &[u8]) -> Option<String> {
     Some(numbers.join("."))
 }
 
-/// The value, if it is of a type that has text. Java reads the bytes of all of them as UTF-8.
+/// Returns the value if it has a string type. Java decodes all of these types as UTF-8.
 fn text(value: Element<'_>) -> Option<String> {
     const UTF8: u8 = 12;
     const PRINTABLE: u8 = 19;
@@ -115,7 +116,7 @@ fn escaped(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Names in DER, and what `new X500Principal(der).getName()` of Java 17 makes of them.
+    /// DER-encoded names, and the output of `new X500Principal(der).getName()` on Java 17.
     const NAMES: [(&str, &str); 24] = [
         ("3011310f300d06035504030c06636c69656e74", "CN=client"),
         (
@@ -193,7 +194,7 @@ mod tests {
         [&[tag, 0x82, length[0], length[1]], &content[..]].concat()
     }
 
-    /// As far as it is read.
+    /// Builds a certificate with just enough structure for `subject_of`.
     fn certificate(version: &[u8], subject: &[u8]) -> Vec<u8> {
         let other = element(tag::SEQUENCE, &[]);
         let serial = [0x02, 0x01, 0x07];
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_no_certificate_has_no_subject() {
+    fn subject_of_rejects_truncated_and_malformed_certificates() {
         let whole = certificate(&[], &bytes(NAMES[1].0));
         for end in 0..whole.len() {
             assert_eq!(subject_of(&whole[..end]), None, "{end} bytes");

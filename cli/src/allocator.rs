@@ -1,4 +1,4 @@
-//! Where memory comes from, in what pages, and when it is given back.
+//! Allocator setup: the global allocator, huge pages, and the release of free memory.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -11,39 +11,44 @@ use quorate_server::system::memory::release_free_pages_with;
 
 use crate::platform::{allow_huge_pages, huge_pages_are_allowed};
 
-/// Commands are made on one thread and freed on another, which the system's allocator is slow at.
+/// Commands are allocated on one thread and freed on another, which is slow with the system
+/// allocator.
 #[global_allocator]
 static ALLOCATOR: quorate_allocator::MiMalloc = quorate_allocator::MiMalloc;
 
-/// How long a server waits before it looks at what it has for the first time: at its start it may read much.
+/// The delay before the first check of memory use. It is short because a server may load a lot of
+/// data at startup.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The pause doubles up to this.
+/// The interval between checks doubles up to this limit.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Huge pages save a few percent of the time with a large tree, and leave some 50 MiB idle whatever its size: from
-/// here on that is worth it.
+/// The memory use from which huge pages pay off. They save a few percent of time with a large tree,
+/// but waste about 50 MiB regardless of its size.
 const HUGE_PAGES_FROM_KIB: u64 = 256 * 1024;
-/// They are used only up to one part in this many of the memory limit: the kernel fills the gaps that deletes leave in them.
+/// Huge pages are used only up to the memory limit divided by this value, because the kernel fills
+/// the gaps that deletes leave in them.
 const HUGE_PAGES_LIMIT_SHARE: u64 = 3;
 
-/// Whether it is for us to say if there are huge pages. Where whoever starts a server has ruled them out, that stays
-/// so.
+/// Whether the server may switch huge pages on and off. If they were disabled when the process
+/// started, they stay disabled.
 static MAY_DECIDE: OnceLock<bool> = OnceLock::new();
 
-/// Sets up the allocator for every command. Any of several can end in a server.
+/// Sets up the allocator. Called for every command, because several commands can run a server.
 pub(crate) fn configure() {
     quorate_allocator::configure();
     release_free_pages_with(quorate_allocator::release_free_pages);
 }
 
-/// Has a server begin without huge pages. To be called before it allocates: pages that are huge stay so.
+/// Disables huge pages at server startup. Call this before the server allocates, because existing
+/// huge pages stay huge.
 pub(crate) fn begin_small() {
     if *MAY_DECIDE.get_or_init(huge_pages_are_allowed) {
         allow_huge_pages(false);
     }
 }
 
-/// Has a server that began small take huge pages once it has grown.
+/// Enables huge pages while the server's memory use is in the range where they pay off. Has no
+/// effect unless `begin_small` disabled them.
 pub(crate) async fn grow() -> Infallible {
     if MAY_DECIDE.get() != Some(&true) {
         return pending().await;
@@ -63,16 +68,17 @@ pub(crate) async fn grow() -> Infallible {
     }
 }
 
-/// How often a thread takes back what others have freed. That looks at the pages that have room, so it is no work
-/// for every pause between two requests.
+/// How often a thread reclaims memory that other threads have freed. Reclaiming scans the pages
+/// with free space, which is too costly for every pause between requests.
 const TAKEN_BACK_EVERY: Duration = Duration::from_secs(1);
 
 thread_local! {
     static TAKEN_BACK: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// To be called by a thread that has nothing to do for now. What connections have allocated is freed by the thread that
-/// applies it, and would stay with theirs after a burst.
+/// Reclaims the calling thread's freed memory; call this when the thread is idle. Connection
+/// threads allocate commands and the apply thread frees them, so the connection threads would
+/// otherwise retain that memory after a burst.
 pub(crate) fn on_idle() {
     let now = Instant::now();
     if TAKEN_BACK

@@ -1,14 +1,14 @@
-//! The client crate, `zookeeper-client`, `tokio-zookeeper` and kazoo, side by side on one server.
+//! Compares the client crate with `zookeeper-client`, `tokio-zookeeper` and kazoo on one server.
 //!
-//! `quorate-bench-clients 127.0.0.1:2181` drives the server with each in turn and prints a table in
-//! Markdown: how many requests a second and how long each takes, with 1, 30 and 1,000 outstanding on
-//! one session; how long after a write a watch tells of it; what a session costs in memory.
+//! `quorate-bench-clients 127.0.0.1:2181` drives the server with each library in turn and prints
+//! Markdown tables: throughput and latency with 1, 30 and 1,000 requests in flight on one session,
+//! the delay from a write to its watch notification, and the memory used per session.
 //!
-//! `quorate-bench-clients recipes 127.0.0.1:2181` does it with locks and elections: see [`recipes`].
+//! `quorate-bench-clients recipes 127.0.0.1:2181` compares locks and elections: see [`recipes`].
 //!
-//! Each library has a process of its own, which prints a line for each figure, and one thread, so that
-//! figures are per thread. The order of the libraries turns from round to round, and a figure is the
-//! median of the rounds.
+//! Each library runs in its own process, which prints one line per measurement. The process has one
+//! thread, so the results are per thread. The order of the libraries rotates between rounds, and
+//! each result is the median over the rounds.
 
 mod library;
 mod measure;
@@ -34,7 +34,7 @@ fn main() -> Result<(), Failure> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments[..] {
         ["recipes", ref servers @ ..] => recipes::compare(servers),
-        // The processes that are started for the two comparisons.
+        // Entry points of the child processes that the two comparisons start.
         ["contend", server] => recipes::contend(server),
         [server, library] => measure::drive(server, library),
         [server] => compare(server),
@@ -43,7 +43,7 @@ fn main() -> Result<(), Failure> {
 }
 
 fn compare(server: &str) -> Result<(), Failure> {
-    // By what is measured, then by library; of each round as many figures as the line has.
+    // Keyed by measurement and library. Each round adds the numbers from one output line.
     let mut runs: BTreeMap<(String, &str), Vec<Vec<f64>>> = BTreeMap::new();
     for round in 0..ROUNDS {
         eprintln!("round {} of {ROUNDS}", round + 1);
@@ -88,7 +88,7 @@ fn compare(server: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A Python that may have kazoo.
+/// Returns the Python interpreter that runs the kazoo benchmark.
 fn python() -> String {
     std::env::var("PYTHON").unwrap_or_else(|_| "python3".to_owned())
 }

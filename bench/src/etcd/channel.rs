@@ -1,7 +1,7 @@
-//! One connection to an etcd server: gRPC calls side by side on its streams.
+//! A connection to an etcd server that multiplexes gRPC calls over HTTP/2 streams.
 //!
-//! gRPC is done by hand on top of HTTP/2, so that what an operation costs here stays near what it costs
-//! with ZooKeeper's protocol. A call has no deadline of its own; whoever makes calls bounds the whole.
+//! gRPC is implemented directly on HTTP/2 to keep the client's cost per operation close to that of
+//! the ZooKeeper protocol. Calls have no individual deadline; the caller limits the total time.
 
 use std::net::SocketAddr;
 
@@ -17,10 +17,10 @@ use tokio::task::JoinHandle;
 
 use crate::error::WrongAnswer;
 
-/// What the server may send before it is told to go on: more than is ever outstanding here.
+/// The HTTP/2 flow-control window, larger than the data that a benchmark ever has in flight.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Not compressed, and the length of the message.
+/// The size of the gRPC message prefix: a compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Channel {
             .handshake(stream)
             .await
             .context("connecting to etcd")?;
-        // The error that ends it is also that of every call.
+        // A connection error is also returned by every call, so it can be dropped here.
         let driver = tokio::spawn(async move { drop(connection.await) });
         Ok(Self {
             sender,
@@ -57,8 +57,8 @@ impl Channel {
         })
     }
 
-    /// Sends a request, such as a `PutRequest` to `KV/Put`, and returns the reply, once etcd
-    /// has said that it did what was asked.
+    /// Sends a request, such as a `PutRequest` to `KV/Put`, and returns the reply if etcd reports
+    /// success.
     pub(crate) async fn call<T: Message + Default>(
         &self,
         method: &'static str,
@@ -78,7 +78,7 @@ impl Channel {
             let _ = body.flow_control().release_capacity(part.len());
             reply.extend_from_slice(&part);
         }
-        // A call that is refused at once has its status among the headers.
+        // A call that is rejected immediately has no trailers; its status is in the headers.
         check_status(&body.trailers().await?.unwrap_or(head.headers))?;
         Ok(reply)
     }
@@ -137,11 +137,11 @@ impl Channel {
     }
 }
 
-/// What the server sends on a stream.
+/// The messages that the server sends on a stream.
 pub(crate) struct Messages {
     body: RecvStream,
     input: BytesMut,
-    /// The server ends the stream when we do.
+    /// The request side. Closing it makes the server end the stream.
     requests: SendStream<Bytes>,
 }
 
@@ -167,7 +167,7 @@ impl Messages {
     }
 }
 
-/// A message as gRPC sends it.
+/// Encodes a message with the gRPC prefix.
 fn framed(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut out = BytesMut::with_capacity(PREFIX_BYTES + length);
@@ -177,7 +177,7 @@ fn framed(message: &impl Message) -> Bytes {
     out.freeze()
 }
 
-/// The message that a reply consists of.
+/// Strips the gRPC prefix from a reply, which must hold exactly one uncompressed message.
 fn message(reply: &[u8]) -> Result<&[u8], WrongAnswer> {
     match reply.split_first_chunk::<PREFIX_BYTES>() {
         Some(([0, length @ ..], message))
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_is_one_message_of_the_length_that_it_announces() {
+    fn reply_must_be_one_uncompressed_message_of_the_declared_length() {
         assert_eq!(message(b"\0\0\0\0\x02ab").unwrap(), b"ab");
         for wrong in [&b"\0\0\0"[..], b"\0\0\0\0\x02a", b"\0\0\0\0\x02abc"] {
             assert!(message(wrong).is_err());

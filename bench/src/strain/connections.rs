@@ -1,5 +1,5 @@
-//! Many connections: idle ones, ones that do not read, ones that never finish their handshake, and
-//! sessions opened and closed as fast as they can be.
+//! Connection stress scenarios: idle connections, clients that do not read, unfinished handshakes,
+//! and rapid session churn.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -51,8 +51,8 @@ pub(super) async fn idle(stage: &mut Stage) -> Result<(usize, &'static str)> {
 pub(super) async fn unread(stage: &mut Stage) -> Result<(usize, &'static str)> {
     const READS: i32 = 20;
     const DATA_BYTES: usize = 1_000_000;
-    /// What a client takes in without reading it, at least: a small buffer, as the clients' memory is
-    /// this machine's as well.
+    /// The minimum that a client buffers without reading. Kept small, because the clients share
+    /// this machine's memory with the server.
     const RECEIVE_BYTES: u32 = 64 << 10;
     let count = stage.scaled(1_000);
     let mut session = Session::open(stage.server()).await?;
@@ -71,7 +71,7 @@ pub(super) async fn unread(stage: &mut Stage) -> Result<(usize, &'static str)> {
         let stream = dial(number, stage.server(), Some(RECEIVE_BYTES)).await?;
         let mut session = Session::over(Either::Left(stream), LONG_SESSION_MS).await?;
         session.finish_handshake().await?;
-        // It may have been disconnected already.
+        // The server may already have closed the connection.
         let _ = session.write(&requests).await;
         deaf.push(session.stream);
     }
@@ -84,7 +84,7 @@ pub(super) async fn unread(stage: &mut Stage) -> Result<(usize, &'static str)> {
         stay += usize::from(!ends_within(stream, Duration::from_millis(20)).await);
     }
     drop(deaf);
-    // Memory is given back in the allocator's own time.
+    // The allocator releases memory with a delay.
     sleep(Duration::from_secs(5)).await;
     let returned = stage.resident_mib()?;
     stage.at_most("peak memory added", peak - resident, 64.0, "MiB");
@@ -95,14 +95,14 @@ pub(super) async fn unread(stage: &mut Stage) -> Result<(usize, &'static str)> {
     Ok((count, "non-reading connections with 20 reads of 1 MB each"))
 }
 
-/// Whether the server ends the connection in this time, whatever it sends before.
+/// Returns true if the server closes the connection within `limit`. Discards any data received.
 async fn ends_within(stream: &mut (impl AsyncRead + Unpin), limit: Duration) -> bool {
     let mut chunk = vec![0; 64 << 10];
     let ended = async { while stream.read(&mut chunk).await.is_ok_and(|read| read > 0) {} };
     timeout(limit, ended).await.is_ok()
 }
 
-/// What all TCP sockets of the machine hold, as the kernel counts it.
+/// Returns the memory of all TCP sockets on the machine, as accounted by the kernel.
 fn socket_memory_mib() -> f64 {
     const PAGE_BYTES: f64 = 4096.0;
     let text = std::fs::read_to_string("/proc/net/sockstat").unwrap_or_default();
@@ -136,7 +136,8 @@ pub(super) async fn half_open(stage: &mut Stage) -> Result<(usize, &'static str)
         open == 0,
         format!("{open} connections never closed (target: 0)"),
     );
-    // The bound itself is 10 s; the rest is for looking at 5,000 of them one after the other.
+    // The server's timeout is 10 s. The extra second covers checking 5,000 connections
+    // sequentially.
     stage.at_most(
         "last connection closed after",
         longest.as_secs_f64(),
@@ -153,10 +154,10 @@ pub(super) async fn half_open(stage: &mut Stage) -> Result<(usize, &'static str)
     Ok((count, "half-open handshakes"))
 }
 
-/// Sessions opened and closed as fast as they can be, beside sessions that must live.
+/// Opens and closes sessions at a high rate, alongside long-lived sessions that must not expire.
 pub(super) async fn flood(stage: &mut Stage) -> Result<(usize, &'static str)> {
     const AT_ONCE: u32 = 24;
-    /// Kept alive as clients do: three times in the length of the session.
+    /// The ping interval: a third of the session timeout, as in real clients.
     const HEARTBEAT: Duration = Duration::from_millis(1_300);
     const HEARTBEATERS: usize = 100;
     let span = Duration::from_secs(if stage.is_short { 1 } else { 10 });
@@ -200,7 +201,7 @@ pub(super) async fn flood(stage: &mut Stage) -> Result<(usize, &'static str)> {
     Ok((done as usize, "sessions opened and closed"))
 }
 
-/// The `number`th session of a flood, which has [`RATE`] of them in a second.
+/// Opens and closes session `number` of a flood that is paced at [`RATE`] sessions per second.
 async fn open_and_close(server: SocketAddr, since: Instant, number: u32) -> Result<()> {
     const RATE: u32 = 5_000;
     let mut whole = hello(SHORT_SESSION_MS)?;
@@ -210,7 +211,7 @@ async fn open_and_close(server: SocketAddr, since: Instant, number: u32) -> Resu
     stream.write_all(&whole).await?;
     let mut answer = Vec::new();
     timeout(SILENCE_MAX, stream.read_to_end(&mut answer)).await??;
-    // The answers to the handshake and to the close.
+    // The sizes of the connect response and the close reply.
     let is_whole = answer.len() == 41 + 20;
     ensure!(is_whole, "the server refused to open a session");
     Ok(())

@@ -1,7 +1,7 @@
-//! `quorate certs init`: certificates for a trial of TLS, from an authority of their own.
+//! `quorate certs init`: generates a private CA and certificates for testing TLS.
 //!
-//! No file is ever overwritten. Run again, with more servers, it makes what is not there yet, by the same
-//! authority.
+//! Existing files are never overwritten. A rerun with more servers creates only the missing files,
+//! signed by the same CA.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -24,7 +24,7 @@ use crate::{Failure, print};
 
 const AUTHORITY: &str = "ca";
 const CLIENT: &str = "client";
-/// An authority that expires is more trouble than one that does not.
+/// The CA's validity period. It is long because an expired CA is disruptive.
 const AUTHORITY_DAYS: u32 = 3650;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -87,7 +87,7 @@ fn init(given: &Init) -> Result<(), Failure> {
     print::out(|out| explain(out, dir, &made, &servers))
 }
 
-/// The names of one server.
+/// Parses and validates the comma-separated names of one server.
 fn hosts(names: &str) -> Result<Vec<String>, Failure> {
     let is_host = |name: &str| {
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
@@ -107,7 +107,7 @@ fn hosts(names: &str) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// The one that is there, or a new one.
+/// Loads the CA from `dir`, or creates one if there is none.
 fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
     let key_file = dir.join("ca.key");
     let certificate_file = dir.join("ca.pem");
@@ -125,8 +125,8 @@ fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
         Err(error) => return Err(failed(&key_file, &error)),
     };
 
-    // It has to have the same name each time, as those it signs refer to it by that; and another than other
-    // authorities, or they would be taken for one another.
+    // Derive the name from the key. The name must be stable across runs, because issued
+    // certificates refer to it, and must differ between CAs so that they are not confused.
     let own: u32 = key.public_key_raw().iter().fold(0, |sum, byte| {
         sum.wrapping_mul(31).wrapping_add((*byte).into())
     });
@@ -142,7 +142,8 @@ fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
     Ok(Issuer::new(params, key))
 }
 
-/// Makes a certificate and its key, for a client if there are no hosts. False if there is such a file.
+/// Creates a certificate and its key, for a client if `hosts` is empty. Returns false if the file
+/// already exists.
 fn make(
     file: &Path,
     authority: &Issuer<'static, KeyPair>,
@@ -178,13 +179,13 @@ pub(super) fn params(name: &str, days: u32) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
     let since_1970 = u64::try_from(SystemClock::new().wall_ms()).unwrap_or_default();
     let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(since_1970);
-    // The clocks of others may be behind.
+    // Allow for clock skew.
     params.not_before = now - DAY;
     params.not_after = now + DAY * days;
     params
 }
 
-/// Only its owner may read it. What is written is whole, or not there.
+/// Creates a file that only its owner can read. The file is removed if writing fails.
 fn write_new(file: &Path, text: &str) -> Result<(), Failure> {
     let write = || -> io::Result<()> {
         let mut opened = OpenOptions::new()
@@ -197,7 +198,7 @@ fn write_new(file: &Path, text: &str) -> Result<(), Failure> {
             .and_then(|()| opened.sync_all())
             .and_then(|()| sync_name(file));
         if written.is_err() {
-            // It is ours, and of use to nobody.
+            // This call created the file, so it is safe to remove the partial result.
             let _ = fs::remove_file(file);
         }
         written

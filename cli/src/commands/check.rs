@@ -1,8 +1,8 @@
-//! `quorate check`: whether a server's configuration is good and its files are sound, and what a start would make of
-//! them.
+//! `quorate check`: validates a server's configuration and data files, and reports what the server
+//! would do at startup.
 //!
-//! Reads only, and keeps servers out while it reads their files. What is found goes to standard output; whether all is
-//! well is the exit code.
+//! The command is read-only, and locks servers out while it reads their files. Findings go to
+//! standard output, and the exit code gives the overall result.
 
 pub(super) mod access;
 mod service;
@@ -31,12 +31,12 @@ use crate::shared::users::User;
 use crate::{Exit, Failure, jvm_flags, online, print};
 use quorate_server::repair::offline::access::check_data_access;
 
-/// A verb of `check`, and perhaps the name of a folder.
+/// A subcommand of `check`, which may also be the name of a directory.
 const PERF: &str = "perf";
-/// One of these is in every data directory.
+/// Every data directory contains at least one of these entries.
 const DATA: [&str; 3] = ["identity", "myid", "version-2"];
 
-/// The arguments, with `check perf` as `check ./perf` where that is a server's folder or configuration.
+/// Rewrites `check perf` to `check ./perf` if `perf` is a data directory or a configuration file.
 pub(crate) fn with_folders(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.collect();
     let folder = Path::new(PERF);
@@ -125,7 +125,7 @@ pub(crate) fn run(given: &Check) -> Result<Exit, Failure> {
     let places = place.find()?;
     let denied = check_data_access(&places.data, &places.log).err();
     let denied = denied.map(|error| access::explain(&error));
-    // Without --user, the directory may be a read-only copy that no server is to start in.
+    // Without --user, the directory may be a read-only copy that no server will run in.
     if let Some(denied) = denied.as_ref().filter(|_| given.user.is_some()) {
         bail!(DataDirectory: "{denied}");
     }
@@ -143,7 +143,7 @@ pub(crate) fn run(given: &Check) -> Result<Exit, Failure> {
     Ok(exit_of(&report))
 }
 
-/// The settings that `quorate serve` takes from these flags and this environment.
+/// Returns the settings that `quorate serve` would take from these flags and the environment.
 fn overrides(flags: &[OsString]) -> Result<Vec<Override>, Failure> {
     let command = Serve::augment_args(clap::Command::new("serve")).no_binary_name(true);
     let given = command
@@ -164,13 +164,13 @@ fn exit_of(report: &Report) -> Exit {
     }
 }
 
-/// A `zoo.cfg`, and the files that it names.
+/// The findings for a `zoo.cfg` and the files that it names.
 #[derive(Serialize)]
 struct Findings {
     configuration: Verdict,
     /// The user whose file permissions were checked.
     user: String,
-    /// Why the files were not looked at.
+    /// Why the data files were not checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     unchecked: Option<String>,
     #[serde(flatten)]
@@ -233,7 +233,7 @@ fn check_configuration(
     }
 }
 
-/// What a start would say of it, log lines included.
+/// Validates a configuration as at startup, and adds any logged warnings to the verdict.
 fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<Config>) {
     let lines = Arc::new(Lines::default());
     let log = tracing_subscriber::fmt()
@@ -257,7 +257,7 @@ fn judge(file: &Path, overrides: &[Override]) -> (Verdict, Option<Config>) {
     (verdict, config)
 }
 
-/// Log lines of this command, kept for its own output.
+/// A buffer that captures log lines for this command's report.
 #[derive(Default)]
 struct Lines(Mutex<Vec<u8>>);
 
@@ -272,7 +272,8 @@ impl Write for &Lines {
     }
 }
 
-/// The files that a configuration names; or why they cannot be looked at, which is no fault.
+/// Checks the data files that a configuration names. The inner `Err` gives the reason for skipping
+/// them, which is not a failure.
 fn check_files(config: &Config) -> Result<Result<(Report, SaslAcls), String>, Failure> {
     let data_dir = &config.data_dir;
     if !data_dir.exists() {
@@ -298,7 +299,7 @@ fn print_findings(findings: &Findings, out: &mut dyn Write) -> io::Result<()> {
     for warning in &configuration.warnings {
         say!(out: "WARNING: {warning}");
     }
-    // The error goes to where errors are.
+    // The caller reports a configuration error on standard error.
     if configuration.error.is_none() {
         say!(out: "{}: the configuration is valid", configuration.file.display());
         say!(out: "file permissions were checked for user {}", findings.user);
@@ -312,7 +313,7 @@ fn print_findings(findings: &Findings, out: &mut dyn Write) -> io::Result<()> {
     }
 }
 
-/// `warnings` are those about the configuration.
+/// Prints the report as text. `warnings` are the configuration warnings.
 fn print(report: &Report, warnings: &[String], out: &mut dyn Write) -> io::Result<()> {
     match &report.identity {
         Some(owner) => {
@@ -368,7 +369,7 @@ fn print(report: &Report, warnings: &[String], out: &mut dyn Write) -> io::Resul
     }
 }
 
-/// All that is wrong, one a line.
+/// Prints each problem on its own line.
 pub(crate) fn print_problems(report: &Report, out: &mut dyn Write) -> io::Result<()> {
     for problem in &report.problems {
         let path = problem.path.display();
@@ -424,7 +425,7 @@ fn print_start(report: &Report, out: &mut dyn Write) -> io::Result<()> {
         }
         Start::Refuses { why } => {
             say!(out: "a server would refuse to start: {why}");
-            // Otherwise the files are sound, and the reason says what to do.
+            // If the files are intact, the reason for the refusal already says what to do.
             if report.problems.is_empty() {
                 return Ok(());
             }

@@ -1,4 +1,5 @@
-//! `quorate export`: the data of a server that does not run, for Apache ZooKeeper; or of any, as lines.
+//! `quorate export`: exports a stopped server's data for Apache ZooKeeper, or any server's data as
+//! JSON Lines.
 
 mod jsonl;
 mod keys;
@@ -78,7 +79,7 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     let folders = places.lock()?;
     let recovered = RecoveredData::read(&folders).map_err(|error| unusable(&error))?;
     files::refuse_old(&places, Some(Zxid(recovered.holdings().zxid)))?;
-    // A snapshot file alone never had a log.
+    // A bare snapshot file never had a log, so a missing log is not damage.
     if let End::Damaged { why, .. } = &recovered.holdings().end
         && folders.identity().is_some()
     {
@@ -113,8 +114,8 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
                 .map_err(|error| unmoved(&unfinished, &error))?;
             let exported = export(&state, &unfinished, &|_, _| {});
             let exported = exported.map_err(|error| unusable(&error))?;
-            // So that the next start finds out whether ZooKeeper has written. First, as ZooKeeper's files are old
-            // until then.
+            // Record the export so that the next startup can detect whether ZooKeeper has written.
+            // This must come first, because ZooKeeper's files count as stale until then.
             note_exported(&places.data, last, exported.last_zxid).map_err(files::unusable)?;
             let replaced = replace(&places, &unfinished)?;
             let name = exported.file.file_name().unwrap_or_default();
@@ -137,7 +138,8 @@ pub(crate) fn run(given: &Export) -> Result<(), Failure> {
     print::out(|out| print(&exported, &replaced, out))
 }
 
-/// No zxid ranks a restored backup both above the servers that it replaces and below those that have continued from it.
+/// Rejects an ensemble member that has not run since its restore. No zxid ranks a restored backup
+/// both above the servers that it replaces and below those that have continued from it.
 fn refuse_unstarted_member(
     recovered: &RecoveredData,
     folders: &Folders,
@@ -160,7 +162,8 @@ fn refuse_unstarted_member(
     Ok(())
 }
 
-/// Only root can change an owner. The output names the resulting one, so a failure is only a warning.
+/// Gives `directory` to its previous owner, which only root can do. The output names the resulting
+/// owner, so a failure is only a warning.
 fn hand_over(directory: &Path, previous: Option<&fs::Metadata>) {
     if let Some(previous) = previous.filter(|_| geteuid().is_root())
         && let Err(error) = owner::hand_over(directory, previous)
@@ -169,7 +172,7 @@ fn hand_over(directory: &Path, previous: Option<&fs::Metadata>) {
     }
 }
 
-/// Removes what an export has left behind that was interrupted.
+/// Removes the leftovers of an interrupted export.
 fn forget(folder: &Path) -> Result<(), Failure> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unmoved(folder, &error)),
@@ -177,13 +180,13 @@ fn forget(folder: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Puts the new files where ZooKeeper looks for them. Returns where its old ones are now.
+/// Moves the new files to where ZooKeeper reads them. Returns the new locations of its old files.
 fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> {
     let (new, previous) = (unfinished.join(SUBFOLDER), owner::previous(&places.data));
     hand_over(&new, previous.as_ref());
     let mut replaced = Vec::new();
     let seconds = SystemClock::new().wall_ms() / 1000;
-    // Both may be the same.
+    // The data and log directories may be the same.
     for folder in [&places.data, &places.log] {
         let aside = name_for_old_files(folder, seconds);
         let moved = move_zookeeper_files(folder, &aside);
@@ -193,12 +196,12 @@ fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> 
     }
     let theirs = places.data.join(SUBFOLDER);
     fs::rename(&new, &theirs).map_err(|error| unmoved(&new, &error))?;
-    // ZooKeeper's user may not be allowed to create it.
+    // ZooKeeper's user may lack permission to create the log subdirectory.
     let logs = places.log.join(SUBFOLDER);
     if geteuid().is_root() && previous.is_some() && fs::create_dir(&logs).is_ok() {
         hand_over(&logs, previous.as_ref());
     }
-    // Or a power cut might bring the old ones back, after ZooKeeper was said to have the new ones.
+    // Without a sync, a power loss could restore the old files after success was reported.
     for folder in [&places.data, &places.log] {
         sync_name(&folder.join(SUBFOLDER)).map_err(|error| unmoved(folder, &error))?;
     }
@@ -206,7 +209,7 @@ fn replace(places: &Places, unfinished: &Path) -> Result<Vec<PathBuf>, Failure> 
     Ok(replaced)
 }
 
-/// A file or folder cannot be moved for good.
+/// Returns the failure for a file or directory that cannot be created, moved, synced or deleted.
 fn unmoved(path: &Path, error: &io::Error) -> Failure {
     failure!(DataDirectory: "cannot create, move, sync or delete {} ({error}): run the export again before you start ZooKeeper",
         path.display())

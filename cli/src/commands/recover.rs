@@ -1,7 +1,7 @@
-//! `quorate recover`: a new ensemble, made of the files of one server that does not run.
+//! `quorate recover`: bootstraps a new ensemble from the files of one stopped server.
 //!
-//! It shows what it has found before it does anything, and then does it only if told to. What was there
-//! is set aside, never deleted.
+//! The command shows what it found and requires confirmation before it changes anything. The old
+//! files are set aside, never deleted.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::PathBuf;
@@ -81,7 +81,7 @@ struct Found {
     left_out: LeftOut,
 }
 
-/// What is printed as JSON.
+/// The JSON output.
 #[derive(Serialize)]
 struct Outcome<'a> {
     found: &'a Holdings,
@@ -120,7 +120,7 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
         bail!(Usage: "nothing was changed: cannot prompt for confirmation; pass --yes to continue");
     }
 
-    // Whoever has only looked until now must find folders, not make them.
+    // `DataDir::open` would create missing directories, so first check that they exist.
     drop(places.lock()?);
     let mut data_dir = DataDir::open(&places.data, &places.log).map_err(files::unusable)?;
     let (mut recovered, found) = summarize(RecoveredData::of_with(&data_dir, policy))?;
@@ -140,7 +140,8 @@ pub(crate) fn run(given: &Recover) -> Result<(), Failure> {
     if !given.keep_sessions {
         recovered.end_sessions(clock.wall_ms(), false);
     }
-    // First: after a crash in between, ZooKeeper's files would otherwise replace the recovered data.
+    // This must come first: after a crash between the two steps, ZooKeeper's files would otherwise
+    // replace the recovered data.
     files::ignore_zookeeper(&places)?;
     let renewed = recovered.renew(&mut data_dir, &terms).map_err(refuse)?;
     print::out(|out| match is_json {
@@ -168,8 +169,8 @@ fn summarize(
     Ok((recovered, Found { holdings, left_out }))
 }
 
-/// Whose the files are to be: whose they were, unless that is said. What the next start would refuse is
-/// refused here.
+/// Returns the server ID for the recovered files: `--server-id`, or else their previous ID. Rejects
+/// a mismatch with the configuration that would make the next startup fail.
 fn server(given: &Recover, places: &Places, holdings: &Holdings) -> Result<u8, Failure> {
     if let Some(asked) = given.server_id {
         return Ok(asked);
@@ -184,7 +185,7 @@ fn server(given: &Recover, places: &Places, holdings: &Holdings) -> Result<u8, F
     }
 }
 
-/// What ZooKeeper has written since would be missing, and nobody would notice.
+/// Rejects data that is older than ZooKeeper's, whose newer writes would be silently lost.
 fn refuse_old(given: &Recover, places: &Places, holdings: &Holdings) -> Result<(), Failure> {
     if given.ignore_zookeeper_data {
         return Ok(());
@@ -203,7 +204,8 @@ fn refuse_empty(holdings: &Holdings) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A server's directory always has a log, which is most likely intact elsewhere. A snapshot file alone never had one.
+/// Rejects a server's directory without a log, because the log is most likely intact elsewhere. A
+/// bare snapshot file never had a log and is accepted.
 fn refuse_missing_log(given: &Recover, places: &Places) -> Result<(), Failure> {
     if DataDir::is_used(&places.data) && !DataDir::has_log(&places.log) && !given.ignore_missing_log
     {
@@ -218,7 +220,7 @@ fn refuse(error: RenewError) -> Failure {
     Failure::new(Exit::DataDirectory, error)
 }
 
-/// Anything but a yes is a no.
+/// Prompts for confirmation. Any answer other than "y" or "yes" declines.
 fn ask() -> Result<bool, Failure> {
     let failed = |error| failure!(Other: "cannot use the terminal: {error}");
     let mut terminal = io::stderr();

@@ -1,7 +1,7 @@
-//! Log entries as JSON, one a line, with everything they hold but passwords.
+//! Prints log entries as JSON Lines, with all their contents except passwords.
 //!
-//! Tools read this, and so does the checker of histories, which has such a log for its oracle: a field
-//! keeps its name.
+//! Field names must stay stable. Tools parse this output, and the history checker uses it as its
+//! oracle.
 
 use std::io::{self, Write};
 
@@ -14,11 +14,11 @@ use quorate_server::storage::log::LogEntry;
 use quorate_state::{Action, Command, Rules, Session, Write as Request};
 use serde::Serialize;
 
-/// One line.
+/// One line of output.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Line<'a> {
-    /// Entries follow, even if none does.
+    /// The header that precedes the entries, printed even if there are none.
     Log,
     Entry(Entry<'a>),
 }
@@ -32,7 +32,7 @@ struct Entry<'a> {
     command: Said<'a>,
 }
 
-/// Whose proposal it was; all zero: a leader's own.
+/// The source of a proposal. All fields are zero for the leader's own proposals.
 #[derive(Default, Serialize)]
 struct Origin {
     server: u64,
@@ -40,12 +40,13 @@ struct Origin {
     sequence: u64,
 }
 
-/// Passwords are fingerprints: equal if they are.
+/// The command in an entry. Passwords are replaced by fingerprints, which can be compared for
+/// equality.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Said<'a> {
     Blank,
-    /// For the key-value store, in words.
+    /// A key-value store request, as human-readable text.
     Etcd {
         user: Option<&'a str>,
         request: String,
@@ -92,10 +93,10 @@ enum Change<'a> {
         path: &'a str,
         data: Option<Data<'a>>,
         kind: Kind,
-        /// Missing: everybody may do everything.
+        /// Omitted for the open ACL, which grants all permissions to everyone.
         #[serde(skip_serializing_if = "Option::is_none")]
         acl: Option<&'a [AclEntry]>,
-        /// Whether the answer brings the stat.
+        /// Whether the response includes the stat.
         with_stat: bool,
     },
     Delete {
@@ -118,7 +119,7 @@ enum Change<'a> {
     },
     Multi(Vec<Change<'a>>),
     ExtendedWrite(&'a ExtendedWrite),
-    /// Refused whatever the state: flags that mean nothing, a reconfiguration.
+    /// A write that is rejected regardless of state: invalid flags, or a reconfiguration.
     Other {
         name: &'static str,
     },
@@ -136,7 +137,7 @@ enum Kind {
     TtlSequential { ms: i64 },
 }
 
-/// Text where it is some.
+/// Znode data: text if it is valid UTF-8, otherwise hex.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Data<'a> {
@@ -144,7 +145,7 @@ enum Data<'a> {
     Bytes { hex: String },
 }
 
-/// Says that entries follow.
+/// Writes the header line that precedes the entries.
 pub(super) fn begin(out: &mut dyn Write) -> io::Result<()> {
     record(&Line::Log, out)
 }
@@ -192,7 +193,7 @@ pub(super) fn contents_of(
     record(&Line::Entry(entry), out)
 }
 
-/// Any record, as an object with its kind for a name.
+/// Writes a record as one JSON line, keyed by the record's kind.
 pub(super) fn record(record: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
     serde_json::to_writer(&mut *out, record)?;
     out.write_all(b"\n")
@@ -260,14 +261,14 @@ fn said(command: &Command, zxid: Zxid) -> Said<'_> {
     }
 }
 
-/// FNV-1a: nobody can log in with it.
+/// Hashes a password with FNV-1a. The result cannot be used to authenticate.
 fn fingerprint(password: &[u8]) -> u64 {
     password.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     })
 }
 
-/// `None` for what is refused whatever the state.
+/// Returns `None` for a write that is rejected regardless of state.
 fn change(write: &Request) -> Option<Change<'_>> {
     Some(match write {
         Request::Create(it) => plain(it, false)?,
@@ -289,7 +290,7 @@ fn change(write: &Request) -> Option<Change<'_>> {
 
 fn part(op: &MultiOp) -> Option<Change<'_>> {
     Some(match op {
-        // As ZooKeeper answers: that of a container has the stat.
+        // As in ZooKeeper, the result of creating a container includes the stat.
         MultiOp::Create(it) => {
             let kind = kind(it.flags, None)?;
             created(it, kind, matches!(kind, Kind::Container))
@@ -330,7 +331,7 @@ fn created(create: &request::Create, kind: Kind, with_stat: bool) -> Change<'_> 
     }
 }
 
-/// Only inside of a multi does this operation make a container.
+/// Converts a top-level create. This operation creates a container only inside a multi.
 fn plain(create: &request::Create, with_stat: bool) -> Option<Change<'_>> {
     let kind = match kind(create.flags, None)? {
         Kind::Container => Kind::Persistent,
