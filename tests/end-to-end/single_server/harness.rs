@@ -1,4 +1,4 @@
-//! One server under test: its configuration, its process, its folder.
+//! One server under test: its configuration, process and directory.
 //!
 //! A [`Node`] outlives its processes: it can be killed, stopped and started again on the same data.
 
@@ -20,16 +20,16 @@ use quorate_tests::shim;
 pub(crate) use quorate_tests::this_test::{say, seed};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Any start and any stop, on a busy machine.
+/// The timeout for startup and shutdown on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How the process ends, as scripts know it.
+/// Exit codes that scripts rely on.
 pub(crate) const EXIT_USAGE: i32 = 2;
 pub(crate) const EXIT_DATA_DIRECTORY: i32 = 3;
 pub(crate) const EXIT_BIND: i32 = 4;
 pub(crate) const EXIT_STORAGE: i32 = 5;
 
-/// Answers, as clients know them.
+/// Error codes that clients rely on.
 pub(crate) const SYSTEM_ERROR: i32 = -1;
 pub(crate) const MARSHALLING_ERROR: i32 = -5;
 pub(crate) const UNIMPLEMENTED: i32 = -6;
@@ -39,7 +39,7 @@ pub(crate) const NODE_EXISTS: i32 = -110;
 pub(crate) const INVALID_ACL: i32 = -114;
 pub(crate) const AUTH_FAILED: i32 = -115;
 
-/// Of the one server.
+/// The id of the only server.
 pub(crate) const ID: u64 = 1;
 
 /// An ensemble of one server, whose failures fail the test.
@@ -54,7 +54,7 @@ impl Node {
         ensemble.unset("preAllocSize");
         ensemble.set("minSessionTimeout", "200");
         ensemble.set_lines(ID, Some(ensemble.port_lines(ID)));
-        // It makes its own.
+        // The server creates its data directory itself.
         fs::remove_dir_all(ensemble.data_dir(ID)).unwrap();
         Self(ensemble)
     }
@@ -82,7 +82,7 @@ impl Node {
         self.0.data_dir(ID)
     }
 
-    /// The folder that holds everything of this server; for a test's own files as well.
+    /// Returns the directory with all of this server's files. Tests may add their own.
     pub(crate) fn folder(&self) -> PathBuf {
         self.0.folder(ID)
     }
@@ -95,12 +95,12 @@ impl Node {
         self.0.pid(ID).unwrap()
     }
 
-    /// All that it has printed.
+    /// Returns the server's output so far.
     pub(crate) fn log(&self) -> String {
         self.0.log(ID)
     }
 
-    /// The command that starts the server; `zoo.cfg` is written.
+    /// Writes `zoo.cfg` and returns the command that starts the server.
     pub(crate) fn command(&self) -> Command {
         let config = self.0.write_config(ID).unwrap();
         self.command_with(&config)
@@ -127,26 +127,27 @@ impl Node {
         self
     }
 
-    /// Starts it, and opens a session.
+    /// Starts the server and opens a session.
     pub(crate) fn connected(self) -> (Self, Connection) {
         let node = self.started();
         let client = node.connect();
         (node, client)
     }
 
-    /// Starts it, and has clients work on it.
+    /// Starts the server and a client workload.
     pub(crate) fn begin(mut self) -> Scene {
         let clients = self.clients();
         Scene::begin(self.0, &clients)
     }
 
-    /// Has clients work on it while `faults` happen, and judges what they saw.
+    /// Runs a client workload while `faults` happen, and checks the resulting history.
     pub(crate) fn play(mut self, faults: impl FnOnce(&mut Scene)) -> Tally {
         let clients = self.clients();
         play_with(self.0, &clients, faults)
     }
 
-    /// They write as fast as they are answered, or as a verdict without the log can stand it.
+    /// Configures clients that write at full speed, or slowly enough for the checker if the log is
+    /// purged.
     fn clients(&mut self) -> [Behaviour; 5] {
         if self.0.setting(PURGE).is_none() {
             self.0.set(PURGE, "0");
@@ -164,7 +165,7 @@ impl Node {
         })
     }
 
-    /// SIGKILL, and gone.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self) {
         self.0.kill(ID);
     }
@@ -173,18 +174,18 @@ impl Node {
         self.0.signal(ID, signal).unwrap();
     }
 
-    /// Has it stop in order.
+    /// Stops the server with SIGTERM and asserts a clean exit.
     pub(crate) fn stop(&mut self, limit: Duration) {
         self.signal(Signal::TERM);
         assert_eq!(self.wait_exit(limit).code(), Some(0));
     }
 
-    /// Waits until the process has ended by itself.
+    /// Waits for the process to exit.
     pub(crate) fn wait_exit(&mut self, limit: Duration) -> ExitStatus {
         self.0.wait_exit_within(ID, limit).unwrap()
     }
 
-    /// Whether the process has ended by itself.
+    /// Returns whether the process has exited on its own.
     pub(crate) fn has_ended(&mut self) -> bool {
         self.0.check_running().is_err()
     }
@@ -199,13 +200,13 @@ impl Node {
             .unwrap_or_else(|error| panic!("no session ({error}); output:\n{}", self.log()))
     }
 
-    /// Goes on with the session of another connection; `None` if that is no more.
+    /// Resumes the session of `client`, or returns `None` if it has ended.
     pub(crate) fn resume(&self, client: &Connection) -> Option<Connection> {
         let address = self.address();
         Connection::resume(address, &client.session(), client.last_zxid).unwrap()
     }
 
-    /// Resident memory.
+    /// Returns the resident memory in MiB.
     pub(crate) fn resident_mib(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let mut lines = status.lines();
@@ -214,7 +215,8 @@ impl Node {
         kib / 1024
     }
 
-    /// Says how much its memory has grown since it was `before`, and fails if that is too much.
+    /// Prints the growth of resident memory since `before`, and asserts that it is below
+    /// `than_mib`.
     #[track_caller]
     pub(crate) fn has_grown_less(&self, than_mib: u64, before: u64, through: &str) {
         let grown = self.resident_mib().saturating_sub(before);
@@ -232,8 +234,8 @@ impl Node {
     }
 }
 
-/// Everything below a data directory, but for its lock file, which holds the id of the last process that
-/// tried, and nothing of value.
+/// Reads all files below a data directory except the lock file, which holds only the id of the last
+/// process that tried to lock it.
 pub(crate) fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(folder).into_iter().flatten() {
@@ -255,7 +257,7 @@ fn raise_file_limit() {
     }
 }
 
-/// So many words, each by itself.
+/// Converts the words to owned strings.
 pub(crate) fn words<const N: usize>(words: [&str; N]) -> Vec<String> {
     words.map(str::to_owned).into()
 }

@@ -1,4 +1,4 @@
-//! More than there is room for: bounds hold, and those within them are served.
+//! Overload: the server enforces its limits and keeps serving the clients within them.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -23,14 +23,14 @@ fn serves(client: &mut Connection, when: &str) {
     }
 }
 
-/// A server with a znode that takes a while to send.
+/// Starts a server with a 1 MB znode, which takes a while to send.
 fn node_with_big(node: Node) -> (Node, Connection) {
     let (node, mut client) = node.connected();
     client.ask(&create("/big", &vec![7; 1_000_000], 0));
     (node, client)
 }
 
-/// Clients that ask for that so often, and do not read.
+/// Opens clients that each request the large znode `reads` times and never read the replies.
 fn deaf(node: &Node, clients: usize, reads: usize) -> Vec<Connection> {
     let deaf = (0..clients).map(|_| {
         let mut client = node.connect();
@@ -46,9 +46,10 @@ fn is_big(reply: &Reply) -> bool {
     reply.data().unwrap().len() == 1_000_000
 }
 
-/// Reading stops before the bound: such a client is slowed down, and answered once it reads.
+/// Backpressure applies before the limit: the client is slowed down, and gets its replies once it
+/// reads.
 #[test]
-fn a_client_that_asks_for_much_and_does_not_read_costs_little_and_is_answered_later() {
+fn client_that_does_not_read_uses_little_memory_and_gets_its_replies_later() {
     let node = Node::new().with("quorate.outboxBytesMax", "8388608");
     let (node, mut neighbour) = node_with_big(node);
     let before = node.resident_mib();
@@ -60,22 +61,22 @@ fn a_client_that_asks_for_much_and_does_not_read_costs_little_and_is_answered_la
     assert!((0..200).all(|_| is_big(&deaf[0].reply())));
 }
 
-/// Each of them stays far below its own bound.
+/// Each client stays far below its own limit.
 #[test]
-fn many_clients_that_do_not_read_cost_little_together_and_keep_nobody_from_reading() {
+fn many_clients_that_do_not_read_use_little_memory_and_do_not_block_reads() {
     let (node, mut client) = node_with_big(Node::new());
     let before = node.resident_mib();
     let deaf = deaf(&node, 100, 10);
-    // It waits for its turn among them, until they lose their connections.
+    // The client is queued among the others until they are disconnected.
     assert!((0..3).all(|_| is_big(&client.ask(&get_data("/big", false)))));
     node.has_grown_less(150, before, "100 clients with 10 MB unread each");
     drop(deaf);
     serves(&mut client, "afterwards");
 }
 
-/// There is room for two of them at a time.
+/// The limit allows two such requests at a time.
 #[test]
-fn a_long_request_that_is_answered_takes_no_room_from_the_next() {
+fn completed_large_request_releases_its_capacity() {
     let node = Node::new().with("quorate.requestBytesMax", "2097152");
     let node = node.started();
     let mut clients: Vec<Connection> = (0..5).map(|_| node.connect()).collect();
@@ -94,11 +95,11 @@ fn a_client_that_does_not_read_its_events_is_disconnected_at_the_bound() {
     deaf.ask(&add_watch("/", true));
     let before = node.resident_mib();
     let writes = vec![set_data(&path, b"", -1); 200];
-    // What the sockets take, and then the bound: some MiB of events.
+    // Enough events to fill the socket buffers and then exceed the limit: several MiB.
     for _ in 0..100 {
         writer.ask_all(&writes);
     }
-    // Writing shows that the server has ended a connection that is not read from.
+    // Without reading, only a failed write shows that the server closed the connection.
     until(|| match deaf.send(&Request::Ping) {
         Ok(_) => Err(node.log()),
         Err(_) => Ok(()),
@@ -109,7 +110,7 @@ fn a_client_that_does_not_read_its_events_is_disconnected_at_the_bound() {
     assert!(node.resume(&deaf).is_some());
 }
 
-/// What is asked for in one burst may be more than the bound: it is sent as it is read.
+/// The replies to one burst may exceed the limit, because they are sent as the client reads.
 #[test]
 fn a_burst_of_large_reads_is_answered_in_full_with_writes_in_between() {
     let node = Node::new().with("quorate.outboxBytesMax", "8388608");
@@ -276,7 +277,7 @@ fn connections_in_total_are_bounded() {
 
 fn are_bounded(key: &str, most: usize) {
     let node = Node::new().with(key, &most.to_string()).started();
-    // Those of the start-up's questions are gone, but the server may not know it yet.
+    // The connections of the startup probes are closed, but the server may not have noticed yet.
     let mut clients = open_all(&node, most);
     assert!(turns_away(&node));
     for client in &mut clients {
@@ -286,21 +287,21 @@ fn are_bounded(key: &str, most: usize) {
     open_all(&node, 1);
 }
 
-/// Opens so many sessions, waiting for places to become free where needed.
+/// Opens `count` sessions, waiting for free connection slots where needed.
 fn open_all(node: &Node, count: usize) -> Vec<Connection> {
     let open = |_| until(|| Connection::open(node.address(), 20_000));
     (0..count).map(open).collect()
 }
 
-/// Strangers take what descriptors there are for them, and no more.
+/// Unauthenticated connections can use only the descriptors set aside for clients.
 #[test]
-fn file_descriptors_that_strangers_use_up_are_not_those_of_the_log() {
+fn unauthenticated_connections_cannot_exhaust_the_descriptors_of_the_log() {
     let mut node = Node::new().with_busy_storage();
     node.launch().wrapper = words(["sh", "-c", "ulimit -n 96; exec \"$@\"", "sh"]);
     node.start();
     let mut client = node.connect();
     client.ask(&create("/fd", b"", 0));
-    // None of these says a word.
+    // None of these connections sends anything.
     let strangers = [(); 150].map(|()| Connection::dial(node.address()).unwrap());
     assert!(turns_away(&node), "150 connections of 96 descriptors");
     write_much(&mut client);
@@ -309,9 +310,9 @@ fn file_descriptors_that_strangers_use_up_are_not_those_of_the_log() {
     write_much(&mut client);
 }
 
-/// The limit comes down while the server runs, below what it has open: nothing can be opened.
+/// The limit is lowered at run time below the number of open files, so every open fails.
 #[test]
-fn out_of_file_descriptors_the_server_goes_on_and_recovers() {
+fn server_survives_and_recovers_from_descriptor_exhaustion() {
     let node = Node::new().with("quorate.logSegmentBytes", "1048576");
     let (node, mut client) = node.connected();
     client.ask(&create("/fd", b"", 0));
@@ -321,7 +322,7 @@ fn out_of_file_descriptors_the_server_goes_on_and_recovers() {
         ..getrlimit(Resource::Nofile)
     };
     let before = prlimit(Some(server), Resource::Nofile, low).unwrap();
-    // Writes are taken as long as the log has room, and refused then; nothing ends.
+    // Writes succeed while the log has space and are then rejected; the server keeps running.
     let begun = Instant::now();
     let refused = loop {
         assert!(begun.elapsed() < PATIENCE, "there is room all the time");
@@ -348,13 +349,13 @@ fn write_much(client: &mut Connection) {
     assert!(replies.iter().all(|reply| reply.code() == 0));
 }
 
-/// Whoever was to read the log lines does not. The service goes on.
+/// The consumer of the log output never reads, and the server must keep serving.
 #[test]
-fn a_log_that_nobody_reads_does_not_stop_the_server() {
+fn blocked_log_output_does_not_stall_the_server() {
     let mut node = Node::new();
     let pipe = node.folder().join("log-pipe");
     succeed(isolated("mkfifo").arg(&pipe)).unwrap();
-    // Open at both ends, so that nobody waits for the other side, and never read.
+    // Open both ends, so that neither side blocks on open, and never read.
     let mut both_ends = File::options();
     let unread = both_ends.read(true).write(true).open(&pipe).unwrap();
     let script = format!("exec \"$@\" 2>'{}'", pipe.display());
@@ -362,7 +363,7 @@ fn a_log_that_nobody_reads_does_not_stop_the_server() {
     node.launch().variables = vec![("QUORATE_LOG_LEVEL".to_owned(), "debug".to_owned())];
     node.start();
     let mut client = node.connect();
-    // Each of these is worth some log lines; a pipe takes 64 KiB.
+    // Each connection produces several log lines, and a pipe holds 64 KiB.
     for _ in 0..20 {
         for _ in 0..75 {
             drop(node.connect());
@@ -373,9 +374,9 @@ fn a_log_that_nobody_reads_does_not_stop_the_server() {
     drop(unread);
 }
 
-/// ZOOKEEPER-4306: what a session's end deletes does not have to fit anywhere.
+/// ZOOKEEPER-4306: the ephemerals that closing a session deletes are not subject to a size limit.
 #[test]
-fn closing_a_session_with_many_ephemerals_disturbs_nobody() {
+fn closing_a_session_with_many_ephemerals_does_not_disturb_other_clients() {
     const EPHEMERALS: usize = 20_000;
     let (node, mut neighbour) = Node::new().connected();
     let mut owner = node.connect();

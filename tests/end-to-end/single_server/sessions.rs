@@ -1,4 +1,4 @@
-//! Sessions, as clients meet them: expiry, resuming, order of answers and events.
+//! Sessions as clients see them: expiry, resumption, and the order of replies and events.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use quorate_tests::this_test::{assert_has, until};
 
 use crate::single_server::harness::{NO_NODE, Node};
 
-/// The events up to the next reply, and that.
+/// Returns the next reply and the events that precede it.
 fn next_reply(client: &mut Connection) -> (Vec<Event>, Reply) {
     let mut events = Vec::new();
     loop {
@@ -27,7 +27,7 @@ fn next_reply(client: &mut Connection) -> (Vec<Event>, Reply) {
     }
 }
 
-/// Compatibility 3.4: one stream of frames, in which no reply shows what an event has yet to tell.
+/// Compatibility 3.4: frames form one stream, in which no reply shows a change before its event.
 #[test]
 fn events_come_before_any_reply_that_shows_their_change() {
     let (node, mut writer) = Node::new().connected();
@@ -63,7 +63,8 @@ fn events_come_before_any_reply_that_shows_their_change() {
     });
 }
 
-/// So many that the server has to give them out in turns: none comes late, twice or out of order.
+/// There are so many events that the server delivers them in batches. None may be late, duplicated
+/// or out of order.
 #[test]
 fn each_of_many_events_comes_before_any_reply_that_shows_its_change() {
     const PATHS: usize = 300;
@@ -91,7 +92,7 @@ fn each_of_many_events_comes_before_any_reply_that_shows_its_change() {
             scope.spawn(|| {
                 let mut seen = Vec::new();
                 let mut shown = false;
-                // The last one is behind all events, however it is answered.
+                // The reply that shows the new data must follow all events.
                 while !shown {
                     watcher.send(&get_data("/m/0", false)).unwrap();
                     let (events, reply) = next_reply(watcher);
@@ -101,7 +102,7 @@ fn each_of_many_events_comes_before_any_reply_that_shows_its_change() {
                     assert_eq!(seen.len(), due, "at {}", reply.zxid);
                 }
                 assert!(seen.iter().map(|event| &event.path).eq(&paths));
-                // Nothing comes twice.
+                // No event is delivered twice.
                 watcher.ask_all(&[Request::Ping]);
             });
         }
@@ -110,9 +111,10 @@ fn each_of_many_events_comes_before_any_reply_that_shows_its_change() {
     assert_eq!((reply.xid, reply.code()), (written, 0));
 }
 
-/// Compatibility 5.6: the reply comes, then the end; what was pipelined behind it is not looked at.
+/// Compatibility 5.6: the server replies, closes the connection and ignores later pipelined
+/// requests.
 #[test]
-fn closing_answers_ends_and_ignores_what_follows() {
+fn close_session_replies_disconnects_and_ignores_later_requests() {
     let (node, mut witness) = Node::new().connected();
     let mut client = node.connect();
     client.ask(&create("/mine", b"", EPHEMERAL));
@@ -145,14 +147,14 @@ fn closing_answers_ends_and_ignores_what_follows() {
 }
 
 #[test]
-fn a_session_that_others_close_while_it_is_idle_keeps_none_of_its_ephemerals() {
+fn close_racing_with_a_resume_leaves_no_ephemerals() {
     let (node, mut witness) = Node::new().connected();
     for round in 0..30 {
         let mut client = node.connect();
         let path = format!("/r{round}");
         let requests = [create(&path, b"", EPHEMERAL), Request::CloseSession];
         client.send_all(&requests).unwrap();
-        // Resuming while the close is on its way either comes first or finds no session.
+        // A resume that races with the close either wins or finds no session.
         if let Some(mut resumed) = node.resume(&client) {
             let reply = resumed.call(&Request::CloseSession);
             assert!(reply.is_ok_and(|reply| reply.code() == 0) || resumed.waiting() > 0);
@@ -163,9 +165,9 @@ fn a_session_that_others_close_while_it_is_idle_keeps_none_of_its_ephemerals() {
     }
 }
 
-/// A server that was stopped itself cannot tell who was silent meanwhile.
+/// A server that was paused cannot tell which clients were silent in the meantime.
 #[test]
-fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
+fn paused_server_does_not_expire_sessions_that_kept_pinging() {
     let node = Node::new().started();
     let mut witness = node.connect_for(60_000);
     let mut clients: Vec<Connection> = Vec::new();
@@ -203,7 +205,7 @@ fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
         names.filter(|name| name.starts_with("paused")).count()
     };
     assert_eq!(alive(), 40);
-    // Those who really are silent expire all the same.
+    // Sessions that really are silent still expire.
     drop(clients);
     until(|| match alive() {
         0 => Ok(()),
@@ -212,7 +214,7 @@ fn a_server_that_was_paused_expires_nobody_who_went_on_talking() {
 }
 
 #[test]
-fn clients_that_have_seen_more_than_the_server_has_are_told_of_once_with_what_to_do() {
+fn clients_with_a_later_zxid_are_logged_once_with_a_remedy() {
     let mut node = Node::new().started();
     for _ in 0..5 {
         let ahead = ConnectRequest {
@@ -222,7 +224,7 @@ fn clients_that_have_seen_more_than_the_server_has_are_told_of_once_with_what_to
         let mut client = Connection::dial(node.address()).unwrap();
         assert_eq!(client.handshake(&ahead).unwrap(), None);
     }
-    // Its log is whole then.
+    // Stopping the server flushes its log output.
     node.stop(crate::single_server::harness::PATIENCE);
     let log = node.log();
     let told = log.matches("later zxid");

@@ -1,5 +1,5 @@
-//! A server that cannot start says why in one line, exits with the number for it, and leaves the
-//! folders as they were.
+//! A server that cannot start prints the reason in one line, exits with the matching code and
+//! leaves its directories unchanged.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::single_server::harness::{
 
 const SECTOR: usize = 512;
 
-/// A stopped server with several log segments and snapshots, and without the beginning of its log.
+/// Returns a stopped server with several log segments and snapshots, whose first segment is purged.
 fn used_node() -> Node {
     used(Node::new().with_busy_storage(), is_log_cut).0
 }
@@ -30,8 +30,8 @@ fn is_log_cut(node: &Node) -> bool {
     !node.data_dir().join(format!("{:016x}.log", 1)).exists()
 }
 
-/// `node`, after it has filled several small log segments, and then as many as it takes, and stopped in
-/// order; and how often `/kept` was set.
+/// Fills several small log segments, continues until `is_enough`, and stops the server cleanly.
+/// Returns the node and how often `/kept` was set.
 fn used(node: Node, is_enough: impl Fn(&Node) -> bool) -> (Node, i32) {
     let (mut node, mut client) = node.connected();
     client.ask(&create("/kept", b"first", 0));
@@ -40,7 +40,7 @@ fn used(node: Node, is_enough: impl Fn(&Node) -> bool) -> (Node, i32) {
         .collect();
     let deadline = Instant::now() + PATIENCE;
     let mut count = 0;
-    // On a busy disk few snapshots are taken while so much is written.
+    // On a busy disk, one round of writes may produce too few snapshots.
     while count == 0 || !is_enough(&node) {
         assert!(Instant::now() < deadline, "the log is never cut");
         client.ask_all(&writes);
@@ -50,8 +50,8 @@ fn used(node: Node, is_enough: impl Fn(&Node) -> bool) -> (Node, i32) {
     (node, count)
 }
 
-/// Starts a server that must refuse with `code` and one line that has all of `words`, and must not
-/// touch its folder.
+/// Asserts that startup fails with `code` and one line containing all of `words`, and leaves the
+/// data directory unchanged.
 #[track_caller]
 fn refuses(node: &mut Node, code: i32, words: &[&str]) -> String {
     let before = contents(&node.data_dir());
@@ -63,7 +63,7 @@ fn refuses(node: &mut Node, code: i32, words: &[&str]) -> String {
     line
 }
 
-/// Data that cannot be used.
+/// Asserts that startup rejects the data directory.
 #[track_caller]
 fn refuses_data(node: &mut Node, words: &[&str]) {
     refuses(node, EXIT_DATA_DIRECTORY, words);
@@ -100,7 +100,7 @@ fn name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// CRC-32C, bit by bit: a second opinion on the checksums in the files.
+/// A bitwise CRC-32C, independent of the server's implementation.
 fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| match crc & 1 {
@@ -131,7 +131,7 @@ fn a_port_in_use_is_refused_before_the_data_is_touched() {
 }
 
 #[test]
-fn a_data_directory_in_use_is_refused_and_its_server_goes_on() {
+fn data_directory_in_use_is_refused_without_disturbing_its_server() {
     let (node, mut client) = Node::new().connected();
     client.ask(&create("/a", b"1", 0));
     let mut second = Node::new();
@@ -157,7 +157,7 @@ fn a_data_directory_that_is_a_file_is_refused() {
 fn a_data_directory_that_cannot_be_written_is_refused() {
     require(&[Need::Mounts]);
     let mut node = used_node();
-    // Root may write anywhere but on a file system that is mounted read-only.
+    // Root ignores permissions, so use a read-only mount.
     let folder = node.data_dir().display().to_string();
     let script = format!(
         "mount --bind '{folder}' '{folder}' && mount -o remount,bind,ro '{folder}' && exec \"$@\""
@@ -170,9 +170,9 @@ fn a_data_directory_that_cannot_be_written_is_refused() {
     node.start();
 }
 
-/// One server's data, spoilt in each of these ways.
+/// Damages one server's data in each of several ways.
 #[test]
-fn data_that_cannot_be_used_are_refused_with_the_reason() {
+fn unusable_data_is_refused_with_the_reason() {
     let mut node = used_node();
     let (data, whole) = (node.data_dir(), node.folder().join("whole"));
     copy_folder(&data, &whole).unwrap();
@@ -215,7 +215,7 @@ fn data_that_cannot_be_used_are_refused_with_the_reason() {
     let words = ["server 1", "server 2"];
     refused(sentence, &words);
 
-    // Without the beginning of the log, nobody can tell what was in the snapshots.
+    // Without the start of the log, the contents of the snapshots cannot be rebuilt.
     let sentence = "damage that nothing makes up for is refused";
     snapshots.iter().for_each(|file| damage(file).unwrap());
     refused(sentence, &[".snap", "damaged", "backup"]);
@@ -225,13 +225,13 @@ fn data_that_cannot_be_used_are_refused_with_the_reason() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_log_is_refused_with_file_and_place() {
+fn flipped_bit_in_the_log_is_refused_with_file_and_offset() {
     // Without snapshots no segment is purged, so the first is full.
     let node = Node::new().with("quorate.logSegmentBytes", "1048576");
     let (mut node, _) = used(node, |_| true);
     let segments = files(&node, ".log");
     assert!(segments.len() > 2, "{segments:?}");
-    // What does not fit goes to the next segment and leaves zeros here, which hold nothing to damage.
+    // A batch that does not fit goes to the next segment, so this one ends in unused zeros.
     let contents = fs::read(&segments[0]).unwrap();
     let end = contents.iter().rposition(|byte| *byte != 0).unwrap();
     let segment = name(&segments[0]);
@@ -247,7 +247,7 @@ fn a_flipped_bit_in_the_log_is_refused_with_file_and_place() {
 }
 
 #[test]
-fn a_damaged_newest_snapshot_is_made_up_for_by_an_older_one_and_the_log() {
+fn damaged_newest_snapshot_falls_back_to_an_older_one_and_the_log() {
     let (mut node, writes) = used(Node::new().with_busy_storage(), is_log_cut);
     let snapshots = files(&node, ".snap");
     assert!(snapshots.len() > 1, "{snapshots:?}");

@@ -1,4 +1,4 @@
-//! Commands of the log, snapshots, and the state and the watches that a server makes of them.
+//! Fuzz targets for log commands, snapshots, the state machine and the watch table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use quorate_state::{
 
 use crate::cursor::Cursor;
 
-/// An entry of the log.
+/// Checks that a log entry that decodes also round-trips.
 pub fn command(stored: &[u8]) {
     let Ok(command) = Command::decode(stored) else {
         return;
@@ -33,7 +33,7 @@ pub fn command(stored: &[u8]) {
     );
 }
 
-/// The contents of a snapshot: a state.
+/// Checks that a snapshot that loads also round-trips and holds a consistent tree.
 pub fn state_snapshot(contents: &[u8]) {
     let mut reader = contents;
     let Ok(state) = State::load(&mut reader) else {
@@ -53,8 +53,8 @@ fn snapshot_of(state: &State) -> Vec<u8> {
     bytes
 }
 
-/// Requests of several sessions, applied and answered as a server does it, beside a second state that
-/// is fed alike and never loaded from a snapshot, and watches kept in the plainest way.
+/// Applies requests from several sessions as a server does. Compares the results with a second
+/// state that is never loaded from a snapshot, and with a naive model of the watches.
 pub fn state_machine(input: &[u8]) {
     let mut input = Cursor::new(input);
     let mut world = World::new();
@@ -68,13 +68,13 @@ pub fn state_machine(input: &[u8]) {
     check_tree(&world.state, true);
 }
 
-/// Steps in one input: more say nothing that another input does not.
+/// The maximum steps per input. Longer inputs add no coverage.
 const STEPS_MAX: usize = 48;
 
 const CLIENTS: usize = 3;
 const PASSWORD: [u8; 16] = [7; 16];
 
-/// Few enough for requests to meet, with all that paths are judged by.
+/// Few enough paths for requests to collide, covering every rule of path validation.
 const PATHS: [&str; 16] = [
     "/a",
     "/a/b",
@@ -98,7 +98,7 @@ const PATHS: [&str; 16] = [
 struct Client {
     session: Option<SessionId>,
     connection: Connection,
-    /// The one before, from which requests come too late.
+    /// The previous connection, which is the source of stale requests.
     old: Connection,
     sequence: u64,
     attached_at: Zxid,
@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    /// The client has another connection than before.
+    /// Moves the client to a new connection.
     fn attached(&mut self, i: usize, session: SessionId, connection: Connection) {
         self.leave(i);
         self.clients[i] = Client {
@@ -270,7 +270,7 @@ impl World {
         self.apply(Connection::default(), 0, Rules::default(), action);
     }
 
-    /// The connection ends, and its watches with it; the session does not.
+    /// Closes the connection and drops its watches. The session remains.
     fn leave(&mut self, i: usize) {
         let number = self.clients[i].connection.number;
         self.table.remove_connection(number);
@@ -279,7 +279,7 @@ impl World {
             .retain(|(connection, ..)| *connection != number);
     }
 
-    /// Whatever decodes may be in the log.
+    /// Applies an arbitrary command, because the log may hold anything that decodes.
     fn log_entry(&mut self, input: &mut Cursor<'_>) {
         if let Ok(command) = Command::decode(input.counted()) {
             self.apply_command(command);
@@ -297,7 +297,7 @@ impl World {
             return;
         };
         let (connection, sequence) = match who >> 5 {
-            // Too late, or out of turn: as if it were not in the log.
+            // A stale or out-of-order request, which must have no effect.
             7 => (self.clients[i].old, 1),
             6 => (self.clients[i].connection, self.clients[i].sequence + 1),
             _ => self.next_origin(i),
@@ -318,7 +318,7 @@ impl World {
         self.apply(connection, sequence, rules, action);
     }
 
-    /// A request as bytes, on its way through the server.
+    /// Decodes a request and routes it as the server does.
     fn request(&mut self, i: usize, input: &mut Cursor<'_>) {
         let op = OpCode::every().nth(input.below(OpCode::every().count()));
         let op = op.expect("it is one of them");
@@ -367,7 +367,7 @@ impl World {
             skip_acl: false,
         };
         let answer = self.state.read(query, &reader);
-        // Each keeps a history of its own.
+        // Each state keeps its own change history.
         if !format!("{query:?}").contains("GetChanges") {
             assert_eq!(self.twin.read(query, &reader), answer);
         }
@@ -401,7 +401,7 @@ impl World {
         self.watches.0.insert((connection, path.to_owned(), kind));
     }
 
-    /// The watches that a client sets again on a new connection: some fire at once, the others wait.
+    /// Restores a client's watches on a new connection. Some fire immediately; the rest are armed.
     fn set_watches(&mut self, i: usize, watches: &SetWatches2) {
         let number = self.clients[i].connection.number;
         let (state, table) = (&self.state, &mut self.table);
@@ -504,7 +504,8 @@ impl World {
         assert_eq!(self.table.count_of(number), self.watches.count_of(number));
     }
 
-    /// Loading computes the digest anew and compares it with the one that was kept up to date.
+    /// Reloads the state from a snapshot, which recomputes the digest and compares it with the
+    /// incremental one.
     fn reload(&mut self) {
         let bytes = snapshot_of(&self.state);
         assert_eq!(snapshot_of(&self.twin), bytes, "equal states, equal bytes");
@@ -514,7 +515,7 @@ impl World {
     }
 }
 
-/// Two of the clients are somebody; all are from somewhere.
+/// Returns a client's identities. All have an IP address, and two have a digest identity.
 fn identities(i: usize) -> Arc<[Id]> {
     let id = |scheme: &str, id: &str| Id {
         scheme: scheme.to_owned(),
@@ -647,7 +648,8 @@ fn multi_op(input: &mut Cursor<'_>) -> MultiOp {
     }
 }
 
-/// Everything that can be read of a tree fits together. What others wrote may have any numbers.
+/// Checks that all reads of a tree are consistent. Zxids are checked only if `is_ours`, because a
+/// fuzzed snapshot may hold any values.
 fn check_tree(state: &State, is_ours: bool) {
     let reader = Reader {
         identities: &[],
@@ -701,7 +703,7 @@ fn check_tree(state: &State, is_ours: bool) {
     }
 }
 
-/// Watches as a set: who waits where for what.
+/// A naive model of the watch table: a set of (connection, path, kind).
 #[derive(Debug, Default)]
 struct PlainWatches(BTreeSet<(u64, String, WatchKind)>);
 
@@ -746,7 +748,7 @@ impl PlainWatches {
             .extend(heard.into_iter().filter(|(.., kind)| !is_once(*kind)));
     }
 
-    /// Takes away what is asked for; whether there was any.
+    /// Removes the matching watches, and returns whether there were any.
     fn remove(&mut self, connection: u64, path: &str, which: WatcherType) -> bool {
         let count = self.0.len();
         self.0
@@ -759,7 +761,7 @@ impl PlainWatches {
         all.any(|watch| is_meant(watch, connection, path, which))
     }
 
-    /// As the table counts: one for each connection, path and table.
+    /// Counts as the real table does: once for each connection, path and table.
     fn count(&self) -> usize {
         let table = |is_in: fn(WatchKind) -> bool| {
             let kinds = self.0.iter().filter(|(.., kind)| is_in(*kind));
@@ -777,7 +779,7 @@ impl PlainWatches {
     }
 }
 
-/// Whether a request to look for watches, or to take them away, means this one.
+/// Returns whether a request to check or remove watches matches this watch.
 fn is_meant(watch: &(u64, String, WatchKind), who: u64, path: &str, which: WatcherType) -> bool {
     let is_kind = match which {
         WatcherType::Any => true,

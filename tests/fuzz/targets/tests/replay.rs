@@ -1,5 +1,5 @@
-//! Every target on what the fuzzer set out from, without a fuzzer: the seeds and what was found worth
-//! keeping, as it is and changed by chance.
+//! Runs every fuzz target without a fuzzer on its seeds and saved corpus, both unchanged and
+//! randomly mutated.
 
 use std::fs;
 use std::panic::{catch_unwind, resume_unwind};
@@ -10,16 +10,16 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-/// Changed inputs for each target: so many that all of it takes a few seconds.
+/// The number of mutated inputs per target, chosen so that the test takes a few seconds.
 const CHANGED: u32 = 5_000;
-/// The seed of the changes: the same ones each time.
+/// A fixed seed, so that the mutations are reproducible.
 const SEED: u64 = 1;
 
 fn seeds_of(target: &Target) -> Vec<(PathBuf, Vec<u8>)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../seeds")
         .join(target.name);
-    // Not every target has seeds that were made.
+    // Not every target has seed files.
     let mut seeds: Vec<_> = fs::read_dir(&folder)
         .into_iter()
         .flatten()
@@ -35,12 +35,12 @@ fn seeds_of(target: &Target) -> Vec<(PathBuf, Vec<u8>)> {
 
 fn pack_of(target: &Target) -> Vec<u8> {
     let file = format!("../seeds/{}.pack", target.name);
-    // Not every target has one.
+    // Not every target has a pack.
     fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap_or_default()
 }
 
 #[test]
-fn what_was_found_worth_keeping_keeps_what_is_promised() {
+fn saved_corpus_passes_every_target() {
     for target in ALL {
         let packed = pack_of(&target);
         let inputs = unpack(&packed).expect("a pack is whole");
@@ -54,7 +54,7 @@ fn what_was_found_worth_keeping_keeps_what_is_promised() {
 }
 
 #[test]
-fn a_pack_holds_what_was_put_into_it_and_a_cut_one_is_none() {
+fn pack_round_trips_and_unpack_rejects_truncated_input() {
     let inputs = [b"a".to_vec(), Vec::new(), vec![7; 300]];
     let packed = pack(&inputs).expect("they are short");
     assert_eq!(unpack(&packed).expect("it is whole"), inputs);
@@ -63,7 +63,7 @@ fn a_pack_holds_what_was_put_into_it_and_a_cut_one_is_none() {
 }
 
 #[test]
-fn every_seed_of_every_target_keeps_what_is_promised() {
+fn seeds_pass_every_target() {
     for target in ALL {
         for (path, seed) in seeds_of(&target) {
             // Printed only if what follows panics.
@@ -93,9 +93,9 @@ fn the_files_of_real_etcd_and_zookeeper_are_accepted_by_their_targets() {
     }
 }
 
-/// The short form of a campaign: inputs changed by chance rather than by what they reach.
+/// A short fuzzing campaign, with random instead of coverage-guided mutation.
 #[test]
-fn changed_inputs_keep_what_is_promised() {
+fn mutated_inputs_pass_every_target() {
     for target in ALL {
         let packed = pack_of(&target);
         let mut inputs = unpack(&packed).expect("a pack is whole");
@@ -112,8 +112,9 @@ fn changed_inputs_keep_what_is_promised() {
     }
 }
 
-/// One of `inputs` after one to four changes of the kinds that decoders have not stood: flipped bits,
-/// lengths and counts at their limits, parts that are missing, twice there, or another input's.
+/// Returns one of `inputs` after one to four mutations of kinds that often break decoders: flipped
+/// bits, extreme lengths and counts, and ranges that are removed, duplicated or taken from another
+/// input.
 fn changed(inputs: &[&[u8]], bytes_max: usize, rng: &mut StdRng) -> Vec<u8> {
     let any = |rng: &mut StdRng| inputs.choose(rng).map_or(&[][..], |input| *input);
     let mut input = any(rng).to_vec();
