@@ -10,7 +10,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// All files with this ending that are sources, by their path from the root.
+/// Reads all source files with this suffix, keyed by their path from the repository root.
 fn files(ending: &str) -> io::Result<BTreeMap<PathBuf, String>> {
     let mut found = BTreeMap::new();
     let mut folders = vec![PathBuf::new()];
@@ -31,7 +31,7 @@ fn files(ending: &str) -> io::Result<BTreeMap<PathBuf, String>> {
     Ok(found)
 }
 
-/// The lines of a page that are not code.
+/// Returns the lines of a page outside code blocks.
 fn prose(page: &str) -> impl Iterator<Item = &str> {
     let mut is_code = false;
     page.lines().filter(move |line| {
@@ -41,12 +41,12 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// What stands between backticks.
+/// Returns the code spans in `text`.
 fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// As GitHub names a heading.
+/// Returns the anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
     let words: String = heading.trim().chars().filter(kept).collect();
@@ -80,7 +80,7 @@ fn no_page_of_the_book_links_into_a_source_directory() {
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_local_link_resolves() {
     let pages = files(".md").unwrap();
     let mut links = 0;
     for (page, text) in &pages {
@@ -133,9 +133,9 @@ fn defines(text: &str, name: &str) -> bool {
         })
 }
 
-/// A path may lack its beginning. A function is written as `Type::name()`, behind its file.
+/// A path may omit leading directories. A function is written as `Type::name()`, after its file.
 #[test]
-fn what_the_architecture_names_is_there() {
+fn every_item_named_in_the_architecture_exists() {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let sources = files(".rs").unwrap();
     for line in prose(&page) {
@@ -183,7 +183,7 @@ fn the_architecture_names_every_crate() {
     assert!(members.len() > 10, "{members:?}");
 }
 
-/// What a test uses is its own business.
+/// Strips the unit tests, to which the layering rules do not apply.
 fn without_tests(source: &str) -> &str {
     source
         .split("#[cfg(test)]\nmod tests {")

@@ -1,4 +1,4 @@
-//! An ensemble that nothing happens to but what a test does.
+//! A simulated ensemble with no faults other than those that a test injects.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use crate::network::{SimNetwork, Weather};
 use crate::plan::Settings;
 use crate::verdict::play;
 
-/// Until there is a leader that stays, whatever the timeouts.
+/// The deadline for a stable leader, long enough for any timeout settings.
 const START: Duration = Duration::from_secs(600);
-/// A leader that stays for so long is one that does. Where servers are far apart, connecting to them
-/// can take the first one longer than they stand by it.
+/// A leader that lasts this long counts as stable. With distant servers, the first leader may lose
+/// its term before it has connected to its peers.
 const SETTLED: Duration = Duration::from_secs(5);
 
-/// What a server without a configuration has, on a fast disk.
+/// Returns the default server settings, with a fast disk.
 pub fn settings(servers: u64) -> Settings {
     Settings {
         servers,
@@ -30,12 +30,12 @@ pub fn settings(servers: u64) -> Settings {
     }
 }
 
-/// Starts servers whose messages take so long one way, and hands them over with their leader once all
-/// have a vote.
+/// Starts servers with the given one-way latency. Calls `act` with the ensemble and its leader once
+/// all servers are voters.
 ///
 /// # Panics
 ///
-/// No leader stays.
+/// If no stable leader emerges.
 pub fn with_ensemble<T>(
     seed: u64,
     latency_ms: (u64, u64),

@@ -1,9 +1,9 @@
-//! `quorate-sim canaries`: plants one mistake after the other and says how soon it was noticed.
+//! `quorate-sim canaries`: enables each mutation in turn and reports how quickly it is detected.
 //!
-//! A mistake counts as caught if a run breaks a promise with it and the very same run breaks none
-//! without it. A run may be made rougher where a mistake shows under certain faults only, with the
-//! faults that every run may have; the workload and the checks are those of all runs. One that nobody
-//! notices is a hole in the checks, and fails the command.
+//! A mutation counts as caught if a run violates a guarantee with it and the same run passes
+//! without it. If a mutation shows only under certain faults, those faults are made more frequent;
+//! the fault kinds, workload and checks are those of every run. An undetected mutation is a gap in
+//! the checks, and fails the command.
 
 use std::any::Any;
 use std::panic;
@@ -26,13 +26,13 @@ use quorate_sim::plan::{FaultClass, Plan, SERVICES};
 use quorate_sim::run::run_plan;
 use quorate_sim::sweep::{exit_code, record};
 
-/// One run of a seed takes seconds. One that takes longer than this spins at one moment of its virtual
+/// One run takes seconds. A run that takes longer than this is spinning without advancing virtual
 /// time.
 const STUCK: Duration = Duration::from_secs(240);
-/// After so much of both a mistake counts as missed.
+/// A mutation counts as missed after this many seeds or this much time, whichever comes first.
 const SEEDS_MAX: u64 = 500;
 const LOOK_MAX: Duration = Duration::from_secs(600);
-/// As much of a violation as fits on a line.
+/// The number of characters of a violation that are printed.
 const SHOWN_CHARS: usize = 300;
 
 /// Which mistakes.
@@ -51,50 +51,51 @@ pub(crate) struct Arguments {
     record: Option<PathBuf>,
 }
 
-/// How rough the runs are in which a mistake is looked for.
+/// The fault profile of the runs that search for a mutation.
 #[derive(Clone, Copy, Debug)]
 enum Weather {
-    /// As drawn.
+    /// The plan that the seed generates, unchanged.
     Drawn,
-    /// Leaders are parted from the others, again and again.
+    /// Leaders are repeatedly partitioned from their peers.
     Partitions,
-    /// Power fails, of one server and of all.
+    /// Power cuts of one server and of many.
     PowerCuts,
-    /// As before, and processes end, so that what was read back is doubted as well.
+    /// Power cuts and process kills, so that data read back after a kill is also at risk.
     KillsAndPowerCuts,
-    /// As before, and votes are cast often.
+    /// Power cuts and frequent elections.
     ElectionsAndPowerCuts,
-    /// Snapshots are taken all the time, and servers start from them.
+    /// Frequent snapshots, and restarts from them.
     Snapshots,
-    /// As before, and the power fails.
+    /// Frequent snapshots and power cuts.
     SnapshotsAndPowerCuts,
-    /// As before, and servers lag so far behind that they are sent one.
+    /// Frequent snapshots, and servers that lag far enough to be sent one.
     SnapshotsAndPartitions,
-    /// Syncs fail, and then the power.
+    /// Failed syncs and power cuts.
     FailingSyncs,
-    /// Answers from one server take long.
+    /// One server responds slowly.
     Slow,
     /// One server is distant, and every read needs a read index, so that the requests for it overlap.
     SlowLinearizableReads,
-    /// Everybody changes servers.
+    /// Clients are disconnected and move to other servers.
     CutOffClients,
     /// There are no faults at all.
     Calm,
-    /// Services hold locks, and are cut off from all servers or stand still.
+    /// Services hold locks, and are partitioned from all servers or paused.
     Services,
-    /// As before, and so do servers.
+    /// Like `Services`, with partitions between servers too.
     ServicesAndPartitions,
-    /// There are clients of etcd's API, and servers lag.
+    /// etcd clients and lagging servers.
     Etcd,
-    /// The runs of `quorate-sim gray`, as drawn.
+    /// The runs of `quorate-sim gray`, unchanged.
     Gray,
-    /// Operators do these things, to an ensemble that has begun like this.
+    /// Operators perform these actions on an ensemble with this initial state.
     Operators(Beginning, &'static [Act]),
-    /// As before, in a short life with at most one act, perhaps beside another ensemble.
+    /// Like `Operators`, in a short run with at most one action, optionally next to another
+    /// ensemble.
     Brief(Beginning, &'static [Act], Option<Kin>),
 }
 
-/// A run in which a mistake may show.
+/// A run that may expose a mutation.
 #[derive(Clone)]
 enum Run {
     Faults(Plan),
@@ -139,7 +140,7 @@ impl Run {
 impl Weather {
     fn roughen(self, plan: &mut Plan) {
         use FaultClass as F;
-        // Faults, each with the mean time between two, and after how many entries a snapshot is taken.
+        // The faults, each with its mean interval, and the number of entries between snapshots.
         let (often, never, drawn) = (20, 1_000_000, plan.settings.snapshot_entries);
         let (faults, snapshot_entries): (&[(F, u64)], u64) = match self {
             Self::Drawn
@@ -189,13 +190,13 @@ impl Weather {
     }
 }
 
-/// Operators who do these things, to an ensemble that has begun like this.
+/// Shorthand for `Weather::Operators`.
 const fn life(beginning: Beginning, acts: &'static [Act]) -> Weather {
     Weather::Operators(beginning, acts)
 }
 
-/// Those that a run can show, with the weather in which each does. Others in the storage are for the
-/// proofs that stop a disk at every one of its steps.
+/// The mutations that a simulation can expose, each with its fault profile. The other storage
+/// mutations are covered by the crash-point proofs.
 const PLANTED: &[(Canary, Weather)] = {
     use Canary as C;
     use Weather as W;
@@ -358,7 +359,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    // What a mistake makes of the servers is not of interest, only that it is noticed.
+    // Mutations can make servers panic. Only the detection matters, so suppress the messages.
     panic::set_hook(Box::new(|_| {}));
     let begun = Instant::now();
     let next = AtomicUsize::new(progress.units_done());
@@ -436,7 +437,7 @@ fn try_mutation(canary: Canary) -> Outcome {
     outcome
 }
 
-/// Runs seeds until one shows the mistake, and how.
+/// Runs seeds until one exposes the mutation, and returns that seed and its violation.
 fn look_for(canary: Canary, weather: Weather) -> Option<(u64, String)> {
     let begun = Instant::now();
     let seeds = masking_guard(canary).map_or(SEEDS_MAX, |_| MASKED_SEEDS);
@@ -445,7 +446,7 @@ fn look_for(canary: Canary, weather: Weather) -> Option<(u64, String)> {
         let Some(what) = first_violation(run.clone(), Some(canary)) else {
             continue;
         };
-        // What fails anyway proves nothing of the mistake.
+        // A seed that also fails without the mutation proves nothing.
         match first_violation(run, None) {
             Some(otherwise) => {
                 eprintln!("seed {seed} fails without {canary:?} as well: {otherwise}");
@@ -456,13 +457,13 @@ fn look_for(canary: Canary, weather: Weather) -> Option<(u64, String)> {
     None
 }
 
-/// Runs on a thread of its own, on which the mistake is planted.
+/// Executes the run on its own thread, on which the mutation is enabled.
 fn first_violation(run: Run, canary: Option<Canary>) -> Option<String> {
     let (done, outcome) = sync_channel(1);
     let running = thread::Builder::new().spawn(move || {
         plant(canary);
         let violations = panic::catch_unwind(|| run.violations());
-        // Whoever waited may have given up.
+        // The receiver may have timed out.
         done.send(violations).ok();
     });
     if let Err(error) = running {
@@ -475,20 +476,21 @@ fn first_violation(run: Run, canary: Option<Canary>) -> Option<String> {
             .filter(|what| is_telling(what))
             .min_by_key(|what| vagueness(what))?,
         Ok(Err(panicked)) => format!("a panic: {}", message(&*panicked)),
-        // The thread is left to itself: it ends with the process.
+        // The stuck thread is abandoned, and ends with the process.
         Err(RecvTimeoutError::Timeout) => "the run does not end".to_owned(),
         Err(RecvTimeoutError::Disconnected) => "the run ended without a verdict".to_owned(),
     };
     Some(first.chars().take(SHOWN_CHARS).collect())
 }
 
-/// A connection that is lost proves nothing of a mistake: a rough run loses one now and then, and every
-/// mistake makes another run of a seed.
+/// Returns whether a violation is evidence of a mutation. A lost connection is not: a run with
+/// heavy faults loses one occasionally, and any mutation changes the course of a seed's run.
 fn is_telling(what: &str) -> bool {
     !what.starts_with(Promise::SurvivorsKeepTheirClients.name())
 }
 
-/// Of many violations the one is shown that says most: that something did not get done says least.
+/// Ranks violations so that the most specific one is shown. A lack of progress is the least
+/// specific.
 fn vagueness(what: &str) -> u8 {
     let names_promise = Promise::ALL
         .iter()

@@ -1,7 +1,6 @@
-//! The disk of one simulated server: in memory, with everything a disk can do to those who trust it.
+//! The in-memory disk of one simulated server, with fault injection.
 //!
-//! [`MemoryDisk`] knows what is durable and what is not; this adds time: how long a sync takes, and for
-//! how long the disk hangs.
+//! [`MemoryDisk`] tracks what is durable. This module adds timing: sync latency and hangs.
 //!
 //! The server reads ZooKeeper's files, etcd's files and the bootstrap marker from the operating system. A disk can
 //! [overlay](SimDisk::over) a real directory that has them. Power cuts do not affect that directory.
@@ -30,13 +29,13 @@ pub struct SimDisk {
     root: Option<PathBuf>,
 }
 
-/// How soon a sync that hangs notices that the hang is over.
+/// The interval at which a hanging sync checks whether the hang is over.
 const HANG_STEP: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 struct Time {
     random: SmallRng,
-    /// The time that a sync takes, in milliseconds.
+    /// The range of sync latencies, in milliseconds.
     sync_ms: (u64, u64),
     hangs_until: Option<Instant>,
 }
@@ -85,15 +84,15 @@ impl SimDisk {
         }
     }
 
-    /// Its files.
+    /// Returns the underlying in-memory disk.
     pub fn memory(&self) -> &MemoryDisk {
         &self.memory
     }
 
-    /// Cuts the power: of what was not synced, each sector and each name is kept or not.
+    /// Cuts the power. Each unsynced sector and directory entry is kept or lost at random.
     pub fn cut_power(&mut self) {
         let time = Arc::clone(&self.time);
-        // All, nothing, or some of it: the extremes are the likeliest to matter.
+        // Keep none, all or half: the extremes are the most likely to expose bugs.
         let kept = match time.lock().random.random_range(0..4) {
             0 => 0.0,
             1 => 1.0,
@@ -103,7 +102,7 @@ impl SimDisk {
         self.memory = self.memory.crash(keep);
     }
 
-    /// Finds the disk as a power cut has left it that it was [told](MemoryDisk::cut_power_at) to have.
+    /// Restores the power after a [scheduled](MemoryDisk::cut_power_at) power cut.
     pub fn power_on(&mut self) {
         self.memory = self.memory.power_on();
     }
@@ -125,7 +124,7 @@ impl SimDisk {
         self.time.lock().sync_ms = (ms, ms);
     }
 
-    /// No sync returns before that.
+    /// Blocks all syncs until `until`.
     pub fn hang_until(&self, until: Instant) {
         self.time.lock().hangs_until = Some(until);
     }
@@ -178,7 +177,7 @@ impl Disk for SimDisk {
             let usual = time.random.random_range(low..=high);
             return Some(Duration::from_millis(usual));
         }
-        // In steps, as a hang may end before its time.
+        // Wait in steps, because a hang may be ended early.
         let hangs = time.hangs_until.is_some_and(|until| until > Instant::now());
         hangs.then_some(HANG_STEP)
     }

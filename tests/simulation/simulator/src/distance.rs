@@ -1,6 +1,7 @@
-//! Servers that are far from each other: how long a write waits for the ways between them.
+//! Measures how network latency between distant servers affects write latency.
 //!
-//! In virtual time, on processors that take none: the ways and the syncs are all that counts.
+//! The measurement uses virtual time, in which computation is free, so only network delays and
+//! syncs count.
 
 use std::time::Duration;
 
@@ -15,24 +16,25 @@ use crate::calm;
 use crate::ensemble::{Ensemble, node};
 use crate::network::SimNetwork;
 
-/// Clients at one server, on its machine.
+/// The number of clients, which run on their server's machine.
 const CLIENTS: u32 = 40;
-/// Writes of each client that count.
+/// The number of measured writes per client.
 const WRITES: usize = 20;
 
-/// What writes have waited.
+/// Write latencies.
 #[derive(Clone, Copy, Debug)]
 pub struct Waits {
     pub median: Duration,
-    /// Of a hundred, a few wait for the simulated network, which cuts requests into pieces.
+    /// The 90th percentile. A few percent of writes are delayed because the simulated network
+    /// fragments requests.
     pub p90: Duration,
 }
 
-/// Has clients of the leader write now and then, and those of a follower after them.
+/// Measures the latency of occasional writes, first at the leader and then at a follower.
 ///
 /// # Panics
 ///
-/// A write fails.
+/// If a write fails.
 pub fn measure(servers: u64, round_trip_ms: u64) -> [Waits; 2] {
     let way_ms = round_trip_ms / 2;
     let settings = calm::settings(servers);

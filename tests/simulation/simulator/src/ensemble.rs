@@ -1,5 +1,5 @@
-//! The servers of a simulated ensemble: each a host with a disk, clocks and a place on the network, on
-//! which the production server is started, killed, frozen and started again.
+//! The servers of a simulated ensemble. Each is a host with a disk, clocks and a network address,
+//! on which the production server is started, killed, frozen and restarted.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,10 +22,10 @@ use crate::program::{Program, configure};
 use crate::trace::Trace;
 use crate::witness::Witnesses;
 
-/// Where clients connect.
+/// The client port of every server.
 pub const CLIENT_PORT: u16 = 2181;
 
-/// The servers, by id from 1 on.
+/// The simulated servers, with ids starting at 1.
 pub struct Ensemble {
     pub network: SimNetwork,
     pub witnesses: Witnesses,
@@ -40,19 +40,18 @@ pub struct Ensemble {
     pub first_failure: Option<String>,
 }
 
-/// The parts of one server that are there while it is down, too.
+/// The state of one host, which persists while its server is down.
 struct Place {
     disk: SimDisk,
     clock: SimClock,
     running: Option<Program>,
-    /// To be started with `--rejoin` once its folder was emptied.
+    /// Start with `--rejoin`, because the disk was replaced.
     rejoins: bool,
-    /// Frozen at the moment.
     is_frozen: bool,
 }
 
 impl Ensemble {
-    /// All clocks begin now.
+    /// Creates an ensemble of stopped servers whose clocks start now.
     pub fn new(seed: u64, settings: Settings, network: SimNetwork, trace: Trace) -> Self {
         let begun = Instant::now();
         let mut seeds = SmallRng::seed_from_u64(seed);
@@ -84,18 +83,18 @@ impl Ensemble {
         }
     }
 
-    /// All ids.
+    /// Returns the ids of all servers.
     pub fn ids(&self) -> Vec<u64> {
         self.places.keys().copied().collect()
     }
 
-    /// Those of servers that run, or try to.
+    /// Returns the ids of the servers that are running or starting.
     pub fn running(&self) -> Vec<u64> {
         let running = self.places.iter().filter(|(_, it)| it.running.is_some());
         running.map(|(id, _)| *id).collect()
     }
 
-    /// Where clients find a server.
+    /// Returns a server's client address.
     pub fn client_address(id: u64) -> SocketAddr {
         SocketAddr::new(address_of(node(id)), CLIENT_PORT)
     }
@@ -104,7 +103,7 @@ impl Ensemble {
         self.places.get_mut(&id).expect("ids are those of servers")
     }
 
-    /// Starts a server, if it is down. It may take long to find the others.
+    /// Starts a server if it is down, without waiting for it to find its peers.
     pub fn start(&mut self, id: u64) {
         if self.places[&id].running.is_some() {
             return;
@@ -124,13 +123,14 @@ impl Ensemble {
         place.running = Some(running);
     }
 
-    /// Kills a server's process. What it wrote stays, as its operating system lives on, and its
-    /// connections are reset.
+    /// Kills a server's process. Its writes survive in the page cache, and its connections are
+    /// reset.
     pub fn kill(&mut self, id: u64) {
         self.end(id, "kill", true);
     }
 
-    /// Cuts a server's power: what was not synced may be gone, and nobody is told.
+    /// Cuts a server's power. Unsynced data may be lost, and its peers and clients are not
+    /// notified.
     pub fn cut_power(&mut self, id: u64) {
         self.end(id, "power cut", false);
         self.place(id).disk.cut_power();
@@ -150,7 +150,7 @@ impl Ensemble {
         }
     }
 
-    /// Asks a server to stop in order.
+    /// Requests a graceful shutdown of a server.
     pub fn stop(&mut self, id: u64) {
         self.trace.note(&format!("stop {id}"));
         if let Some(running) = &mut self.place(id).running {
@@ -158,7 +158,7 @@ impl Ensemble {
         }
     }
 
-    /// Nothing of a server runs until it is thawed.
+    /// Suspends all tasks of a server until it is thawed.
     pub fn freeze(&mut self, id: u64) {
         self.trace.note(&format!("freeze {id}"));
         let place = self.place(id);
@@ -177,8 +177,7 @@ impl Ensemble {
         }
     }
 
-    /// Buries servers that have ended by themselves, as their operating system does, and says which
-    /// and why.
+    /// Reaps the servers that have exited on their own, and returns their ids and exit results.
     pub fn bury(&mut self) -> Vec<(u64, Result<(), String>)> {
         let exit_of = |(id, place): (&u64, &Place)| {
             let exit = place.running.as_ref()?.exited()?;
@@ -204,8 +203,8 @@ impl Ensemble {
         &self.places[&id].clock
     }
 
-    /// Gives a server that is down an empty disk, and has it join again when it is started: what an
-    /// operator does about a broken disk.
+    /// Gives a stopped server an empty disk and makes it rejoin at its next startup, as an operator
+    /// would after a disk failure.
     pub fn replace_disk(&mut self, id: u64) {
         self.trace.note(&format!("new disk for {id}"));
         let disk = SimDisk::new(self.seeds.random(), self.settings.sync_ms);
@@ -219,7 +218,7 @@ impl Ensemble {
         self.places[&id].running.as_ref()?.server()
     }
 
-    /// Whether a server is up: started, and serving or on its way there.
+    /// Returns whether a server has started, even if it does not serve yet.
     pub fn is_up(&self, id: u64) -> bool {
         self.server(id).is_some()
     }
@@ -233,7 +232,7 @@ impl Ensemble {
         })
     }
 
-    /// Who says that it leads.
+    /// Returns the servers that consider themselves the leader.
     pub fn leaders(&self) -> Vec<u64> {
         let role = |id: &u64| self.server(*id).map(|server| server.role());
         let mut ids = self.ids();
@@ -279,7 +278,7 @@ impl Ensemble {
         overrides.extend(self.keys.iter().cloned());
         let mut full = configure(overrides);
         let config = &mut full.config;
-        // Smaller than a file may ask for, so that segments come and go.
+        // Smaller than a configuration file allows, so that segments are created and purged often.
         config.log_segment_bytes = settings.log_segment_bytes;
         config.snapshot_log_bytes = Some(settings.log_segment_bytes * 4);
         config.linearizable_reads = settings.linearizable_reads;
@@ -294,7 +293,7 @@ fn host_name(id: u64) -> String {
     format!("server{id}.test")
 }
 
-/// A server's place on the network.
+/// Returns a server's node number in the simulated network.
 pub fn node(id: u64) -> u32 {
     u32::try_from(id).unwrap_or(u32::MAX)
 }
