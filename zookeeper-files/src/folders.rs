@@ -1,4 +1,4 @@
-//! Which files there are.
+//! Finds the snapshots and transaction logs in ZooKeeper's directories.
 
 use std::fs;
 use std::io;
@@ -8,8 +8,8 @@ use quorate_protocol::Zxid;
 
 use crate::error::LoadError;
 
-/// ZooKeeper creates this folder in `dataDir` and `dataLogDir`. The name has the version of its
-/// formats.
+/// The directory that ZooKeeper creates in `dataDir` and `dataLogDir`, named after its format
+/// version.
 pub const SUBFOLDER: &str = "version-2";
 
 /// The name of [`SUBFOLDER`] while a fence takes its place, so that ZooKeeper cannot start after a migration.
@@ -27,9 +27,9 @@ pub fn subfolder(directory: &Path) -> PathBuf {
 /// ZooKeeper's `dataDir` and `dataLogDir` as configured; the files are in `version-2` below each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folders {
-    /// `dataDir`: the snapshots, and the epochs.
+    /// `dataDir`, which holds the snapshots and the epoch files.
     pub data: PathBuf,
-    /// `dataLogDir`: the transaction logs. The same as `data` if it is not set.
+    /// `dataLogDir`, which holds the transaction logs. Equal to `data` if it is not configured.
     pub logs: PathBuf,
 }
 
@@ -37,7 +37,8 @@ pub struct Folders {
 #[derive(Clone, Debug)]
 pub(crate) struct DataFile {
     pub(crate) path: PathBuf,
-    /// Of a snapshot: the last transaction that is in it for certain. Of a log: the first one.
+    /// For a snapshot, the last transaction that it certainly includes. For a log, the first
+    /// transaction.
     pub(crate) zxid: Zxid,
     pub(crate) bytes: u64,
     pub(crate) compression: Compression,
@@ -51,19 +52,20 @@ pub(crate) enum Compression {
     Snappy,
 }
 
-/// All that a server has.
+/// The data files of one server.
 #[derive(Debug)]
 pub(crate) struct Files {
-    /// Where snapshots and epochs are.
+    /// The directory with the snapshots and epoch files.
     pub(crate) folder: PathBuf,
-    /// The newest first.
+    /// Sorted newest first.
     pub(crate) snapshots: Vec<DataFile>,
-    /// The oldest first.
+    /// Sorted oldest first.
     pub(crate) logs: Vec<DataFile>,
 }
 
 impl Files {
-    /// Lists the files. Empty ones are left out: a server died before it wrote into them.
+    /// Lists the files. Skips empty ones, which a server leaves if it crashes before writing to
+    /// them.
     pub(crate) fn find(folders: &Folders) -> Result<Self, LoadError> {
         let folder = subfolder(&folders.data);
         let log_folder = subfolder(&folders.logs);
@@ -85,7 +87,7 @@ impl Files {
         })
     }
 
-    /// The logs that may hold what comes after `zxid`.
+    /// Returns the logs that may hold transactions after `zxid`.
     pub(crate) fn logs_after(&self, zxid: Zxid) -> &[DataFile] {
         let later = self
             .logs
@@ -102,7 +104,7 @@ pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
         )
 }
 
-/// Snapshots and logs by their zxids.
+/// Lists the snapshots and the logs in a directory, each sorted by zxid.
 fn list(folder: &Path) -> Result<(Vec<DataFile>, Vec<DataFile>), LoadError> {
     let (mut snapshots, mut logs) = (Vec::new(), Vec::new());
     let entries = match fs::read_dir(folder) {
@@ -139,7 +141,7 @@ fn list(folder: &Path) -> Result<(Vec<DataFile>, Vec<DataFile>), LoadError> {
     Ok((snapshots, logs))
 }
 
-/// Whether it is a log, its zxid, and how it is compressed.
+/// Parses a file name into whether it is a log, its zxid and its compression.
 fn parse_name(name: &str) -> Option<(bool, Zxid, Compression)> {
     let mut parts = name.split('.');
     let is_log = match parts.next()? {
@@ -152,7 +154,7 @@ fn parse_name(name: &str) -> Option<(bool, Zxid, Compression)> {
         (_, None) => Compression::None,
         (false, Some("gz")) => Compression::Gzip,
         (false, Some("snappy")) => Compression::Snappy,
-        // Being written, or renamed by hand.
+        // The file is still being written, or was renamed manually.
         _ => return None,
     };
     (zxid >= Zxid::ZERO && parts.next().is_none()).then_some((is_log, zxid, compression))
@@ -170,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_say_what_a_file_is() {
+    fn parse_name_accepts_only_snapshot_and_log_names() {
         let (log, snapshot) = (true, false);
         for (name, expected) in [
             ("log.1f", Some((log, 0x1f, Compression::None))),

@@ -1,7 +1,7 @@
-//! A stream of records, with a checksum of all that was taken from it.
+//! A buffered reader of records that keeps a checksum of the consumed bytes.
 //!
-//! A record is seen as one slice, however long it is. Memory grows with the bytes that are there,
-//! never with those that a length announces.
+//! Each record is available as one slice, whatever its length. Memory use grows with the bytes
+//! actually read, never with the value of a length field.
 
 use std::io::{self, Read};
 
@@ -9,23 +9,23 @@ use quorate_protocol::jute;
 use serde::de::DeserializeOwned;
 use simd_adler32::Adler32;
 
-/// Most records are far smaller.
+/// Initial buffer size. Most records are far smaller.
 const BUFFER: usize = 256 * 1024;
 
 pub(crate) struct Input<R> {
     reader: R,
     buffer: Vec<u8>,
-    /// What was read and not taken yet.
+    /// `start..end` is the part of the buffer that has been read but not consumed.
     start: usize,
     end: usize,
-    /// The place of `start` in the stream.
+    /// The stream offset of `start`.
     position: u64,
     checksum: Adler32,
-    /// How much of the buffer is in the checksum.
+    /// Length of the buffer prefix that is already included in the checksum.
     summed: usize,
 }
 
-/// Why there is no record.
+/// An error while reading a record.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InputError {
     #[error(transparent)]
@@ -53,7 +53,7 @@ impl<R: Read> Input<R> {
         self.position
     }
 
-    /// The next `count` bytes, or as many as there are.
+    /// Returns the next `count` bytes without consuming them, or fewer at the end of the stream.
     pub(crate) fn peek(&mut self, count: usize) -> io::Result<&[u8]> {
         while self.end - self.start < count {
             if self.end == self.buffer.len() {
@@ -70,7 +70,7 @@ impl<R: Read> Input<R> {
         Ok(&self.buffer[self.start..end])
     }
 
-    /// The next `count` bytes.
+    /// Returns exactly `count` bytes without consuming them.
     pub(crate) fn exactly(&mut self, count: usize) -> Result<&[u8], InputError> {
         let bytes = self.peek(count)?;
         if bytes.len() < count {
@@ -79,19 +79,19 @@ impl<R: Read> Input<R> {
         Ok(bytes)
     }
 
-    /// Moves on past bytes that were seen.
+    /// Consumes `count` bytes, which must already be buffered.
     pub(crate) fn take(&mut self, count: usize) {
         debug_assert!(count <= self.end - self.start, "nothing unseen is taken");
         self.start += count;
         self.position += count as u64;
     }
 
-    /// Takes one record.
+    /// Decodes and consumes one record.
     pub(crate) fn decode<T: DeserializeOwned>(&mut self) -> Result<T, InputError> {
         let mut wanted = 1;
         loop {
             self.exactly(wanted)?;
-            // All that is there, so that a long record is not tried too often.
+            // Decode from all buffered bytes, to limit the number of attempts on a long record.
             let bytes = &self.buffer[self.start..self.end];
             let mut rest = bytes;
             match jute::decode_next(&mut rest) {
@@ -108,7 +108,7 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// The checksum of everything taken so far.
+    /// Returns the checksum of all bytes consumed so far.
     pub(crate) fn checksum(&mut self) -> u32 {
         self.sum_up();
         self.checksum.finish()
@@ -119,7 +119,7 @@ impl<R: Read> Input<R> {
         self.summed = self.start;
     }
 
-    /// Moves what is left to the front, or doubles the buffer if it is full.
+    /// Moves the unconsumed bytes to the front, or doubles the buffer if they fill it.
     fn make_room(&mut self) {
         self.sum_up();
         if self.start > 0 {

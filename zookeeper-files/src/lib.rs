@@ -2,18 +2,19 @@
 //!
 //! Start with [`Folders`] and [`load()`] to read a data directory, or [`export()`] to write one.
 //!
-//! [`load()`] does what a starting ZooKeeper does: it takes the newest snapshot that is whole, and the
-//! transaction logs from there on. It only reads. Versions 3.4 to 3.9 are understood. Where ZooKeeper
-//! would go on without some of the data, this stops, and says which file, which byte and what to do:
+//! [`load()`] does what ZooKeeper does at startup: it reads the newest complete snapshot and
+//! replays the transaction logs from there. It never writes, and supports versions 3.4 to 3.9.
+//! Where ZooKeeper would continue with data missing, it fails with an error that names the file,
+//! the offset and the remedy:
 //!
 //! - a gap between two log files, or between the snapshot and the logs;
-//! - a damaged record with whole ones behind it;
-//! - a snapshot that is passed over, if the logs end before it;
+//! - a damaged record followed by complete ones;
+//! - a skipped snapshot, if the logs end before it;
 //! - a snapshot that holds later writes than the logs;
-//! - logs without a snapshot, if they do not begin at the beginning;
+//! - logs without a snapshot, if they do not start at the first transaction;
 //! - records of a type or length that no known version writes.
 //!
-//! [`summarize`] finds out how far the files go without loading them, to compare servers.
+//! [`summarize`] reports how far the files reach without loading them, to compare servers.
 //! [`export()`] writes a snapshot that ZooKeeper starts from, and [`export_for_restore`] one that it restores while it
 //! runs.
 

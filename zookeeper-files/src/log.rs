@@ -1,9 +1,9 @@
-//! Reading one transaction log.
+//! Reads one transaction log.
 //!
-//! `FileHeader`, then for each transaction `checksum: i64 | length: i32 | bytes | 'B'`. The file is
-//! longer than that: ZooKeeper fills it with zeros ahead of time. The transactions end where no whole
-//! one follows. If there is one further on, the file is damaged; ZooKeeper would go on without what
-//! comes after the damage, or not start, depending on what it reads there.
+//! A log is a `FileHeader` followed by `checksum: i64 | length: i32 | bytes | 'B'` for each
+//! transaction, and then by zeros that ZooKeeper preallocates. The log ends at the first position
+//! without a complete record. If a complete record occurs later, the file is damaged. Depending on
+//! the damage, ZooKeeper would either drop everything after it or fail to start.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -20,29 +20,29 @@ mod tail;
 
 use tail::Tail;
 
-/// Checksum and length.
+/// Size of the checksum and length fields.
 const FRAME_BYTES: usize = 12;
-/// Stands behind every transaction.
+/// The byte that terminates every record.
 const END: u8 = b'B';
 
 /// A log that is being read.
 pub(crate) struct Log<'a> {
     pub(crate) path: PathBuf,
     input: Input<Tracked<'a, File>>,
-    /// Of the file.
+    /// The size of the file when it was listed.
     bytes: u64,
-    /// The length of the record that was given away last.
+    /// The length of the record returned last, which is not consumed yet.
     given: usize,
-    /// The latest transaction so far, or the one before the first.
+    /// The highest zxid read so far; initially the one before the log's first.
     newest: Zxid,
-    /// Where the log ends in a torn record.
+    /// The offset of the torn record at the end of the log, if any.
     pub(crate) torn_at: Option<u64>,
-    /// Whether ZooKeeper has written to it meanwhile.
+    /// Whether ZooKeeper appended to the log while it was being read.
     pub(crate) is_growing: bool,
 }
 
 impl<'a> Log<'a> {
-    /// `None`: the server died before it had written the header.
+    /// Opens a log. Returns `None` if the server crashed before writing the whole header.
     pub(crate) fn open(
         file: &DataFile,
         progress: &'a Progress<'a>,
@@ -80,7 +80,7 @@ impl<'a> Log<'a> {
         }))
     }
 
-    /// Where the next transaction begins.
+    /// Returns the offset of the next transaction.
     pub(crate) fn position(&self) -> u64 {
         self.input.position() + self.given as u64
     }
@@ -110,7 +110,8 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Of the next record, without its last byte; `None` if no whole one follows.
+    /// Returns the length of the next record without its terminator, or `None` if no complete,
+    /// valid record follows.
     fn length(&mut self) -> Result<Option<usize>, InputError> {
         let Some((checksum, length)) = tail::frame(self.input.peek(FRAME_BYTES)?) else {
             return Ok(None);
@@ -134,7 +135,7 @@ impl<'a> Log<'a> {
                 self.torn_at = Some(offset);
                 Ok(())
             }
-            // It was not whole a moment ago.
+            // The record was incomplete a moment ago, so ZooKeeper is still writing.
             Tail::Transaction { at } if at == offset => {
                 self.is_growing = true;
                 Ok(())

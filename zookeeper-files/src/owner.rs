@@ -1,10 +1,10 @@
-//! What the owner of a znode says about its kind.
+//! Derives a znode's kind from its `ephemeralOwner` field.
 //!
-//! ZooKeeper keeps one number for it: 0 for a persistent znode, the session of an ephemeral, and
-//! special numbers for containers and TTL znodes. The latter begin like the ids of sessions that
-//! server 255 has opened (server 128 in version 3.5.3), and only a setting that is not in the files
-//! tells which of the two it is. So the sessions decide: a server that has any cannot have been one
-//! with TTL znodes.
+//! ZooKeeper stores 0 for a persistent znode, the session ID for an ephemeral, and special values
+//! for containers and TTL znodes. TTL values have the same top byte as the IDs of sessions opened
+//! by server 255 (server 128 in version 3.5.3), and only a setting that is not in the files
+//! distinguishes them. The snapshot's sessions therefore decide: if that server has any, TTL znodes
+//! cannot have been enabled.
 
 use std::collections::BTreeSet;
 
@@ -13,19 +13,19 @@ use quorate_state::ZnodeKind;
 
 const CONTAINER: i64 = i64::MIN;
 
-/// The top byte of a TTL znode, in front of two zero bytes and five for the milliseconds.
+/// The top byte of a TTL znode's owner, followed by two zero bytes and five bytes of milliseconds.
 const TTL_SERVER: u8 = 0xff;
-/// Likewise in version 3.5.3, which keeps more milliseconds than anybody needs.
+/// The top byte in version 3.5.3, whose TTL field is wider than any practical TTL needs.
 const OLD_TTL_SERVER: u8 = 0x80;
 
-/// The most that a TTL znode may live.
+/// The maximum TTL.
 const TTL_MS_MAX: i64 = (1 << 40) - 1;
 
 /// The sessions of a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Owners {
     sessions: BTreeSet<SessionId>,
-    /// Their servers.
+    /// The IDs of the servers that opened those sessions.
     servers: BTreeSet<u8>,
 }
 
@@ -54,7 +54,7 @@ impl Owners {
     }
 }
 
-/// The number that ZooKeeper keeps. A longer time to live than it knows becomes the longest.
+/// Returns ZooKeeper's owner value for a kind of znode. TTLs are clamped to ZooKeeper's maximum.
 pub(crate) fn owner_of(kind: ZnodeKind) -> i64 {
     match kind {
         ZnodeKind::Persistent => 0,
@@ -74,7 +74,7 @@ mod tests {
 
     const TTL: i64 = 0xff00_0000_0000_03e8_u64.cast_signed();
     const OLD_TTL: i64 = 0x8000_0000_0000_03e8_u64.cast_signed();
-    /// Opened by server 255 in 2024, and one second after its machine had started.
+    /// Sessions opened by server 255: one in 2024, and one a second after its machine booted.
     const SESSION_255: i64 = 0xff90_1234_5678_0000_u64.cast_signed();
     const YOUNG_SESSION_255: i64 = 0xff00_0000_03e8_0000_u64.cast_signed();
 
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_say_what_a_znode_is() {
+    fn the_owner_determines_the_znode_kind() {
         for (sessions, owner, kind) in [
             (&[][..], 0, ZnodeKind::Persistent),
             (&[], i64::MIN, ZnodeKind::Container),
@@ -97,7 +97,7 @@ mod tests {
                 YOUNG_SESSION_255,
                 ephemeral(YOUNG_SESSION_255),
             ),
-            // Another session of that server shows that it had no TTL znodes.
+            // Another session from that server shows that TTL znodes were not enabled.
             (
                 &[SESSION_255],
                 YOUNG_SESSION_255,
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_becomes_the_owner_that_zookeeper_has() {
+    fn owner_of_round_trips_and_clamps_ttls() {
         for owner in [0, i64::MIN, TTL, 7, SESSION_255] {
             assert_eq!(owner_of(Owners::default().kind(owner)), owner);
         }

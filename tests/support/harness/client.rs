@@ -1,9 +1,9 @@
-//! A small client of ZooKeeper's protocol for tests: one blocking connection, nothing hidden.
+//! A minimal ZooKeeper protocol client for tests, on one blocking connection.
 //!
-//! It shows what came, in the order in which it came: replies, events, the end of the connection. It
-//! pipelines when told to, sends any bytes when told to, and never reconnects or retries by itself.
-//! A server that stays silent for [`SILENCE`] is an error, so that no test waits for ever. Records
-//! come from the protocol crate; the interop tests have a second opinion on those.
+//! The client exposes replies, events and the end of the connection in arrival order. It can
+//! pipeline requests and send raw bytes, and never reconnects or retries automatically. A wait
+//! longer than [`SILENCE`] is an error, so no test hangs. Records are encoded by the protocol
+//! crate, which the interop tests verify independently.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -23,23 +23,22 @@ use quorate_protocol::{
     SessionId, Stat, WatcherEvent, Xid, Zxid, jute,
 };
 
-/// How long a server may say nothing before that is an error: far more than any answer takes, also
-/// on a busy machine.
+/// The default I/O timeout. Far longer than any response takes, even on a busy machine.
 pub const SILENCE: Duration = Duration::from_secs(30);
 
-/// A client accepts longer frames than a server: a test asks for what it gets.
+/// Larger than the server's frame limit, because tests request large responses on purpose.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// What it takes to resume a session.
+/// The credentials needed to resume a session.
 #[derive(Clone, Copy, Debug)]
 pub struct Session {
     pub id: SessionId,
     pub password: Password,
-    /// As granted.
+    /// The timeout that the server granted.
     pub timeout_ms: i32,
 }
 
-/// An answer.
+/// A response to a request.
 #[derive(Clone, Debug)]
 pub struct Reply {
     pub xid: i32,
@@ -48,7 +47,7 @@ pub struct Reply {
     pub result: Result<Response<'static>, i32>,
 }
 
-/// What a watch sent.
+/// A watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub zxid: i64,
@@ -56,12 +55,12 @@ pub struct Event {
     pub path: String,
 }
 
-/// What came next.
+/// The next thing received on a connection.
 #[derive(Clone, Debug)]
 pub enum Message {
     Reply(Reply),
     Event(Event),
-    /// The connection is over, in order or not.
+    /// The connection was closed or reset.
     Closed,
 }
 
@@ -71,7 +70,7 @@ pub struct Connection {
     stream: TcpStream,
     input: BytesMut,
     next_xid: i32,
-    /// Requests without a reply, in their order.
+    /// Requests in flight, in send order.
     waiting: VecDeque<(i32, OpCode)>,
     /// Events that came while [`Connection::call`] waited for a reply.
     pub events: VecDeque<Event>,
@@ -81,12 +80,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and says nothing yet.
+    /// Connects without sending a handshake.
     pub fn dial(address: SocketAddr) -> io::Result<Self> {
         Self::dial_within(address, SILENCE)
     }
 
-    /// As [`Connection::dial`], with another limit for this and for each wait that follows.
+    /// Like [`Connection::dial`], with `limit` as the timeout for connecting and all later I/O.
     pub fn dial_within(address: SocketAddr, limit: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, limit)?;
         stream.set_nodelay(true)?;
@@ -112,7 +111,7 @@ impl Connection {
         }
     }
 
-    /// Connects and resumes a session; `None` if the server says that it is no more.
+    /// Connects and resumes a session. Returns `None` if the server reports it as expired.
     pub fn resume(
         address: SocketAddr,
         session: &Session,
@@ -121,7 +120,7 @@ impl Connection {
         Self::dial(address)?.resumed(session, last_zxid)
     }
 
-    /// As [`Connection::resume`], on a new connection.
+    /// Like [`Connection::resume`], on a connection that has had no handshake yet.
     pub fn resumed(mut self, session: &Session, last_zxid: i64) -> io::Result<Option<Self>> {
         match self.handshake(&hello_again(session, last_zxid))? {
             Some(_) => Ok(self.session.is_some().then_some(self)),
@@ -129,13 +128,13 @@ impl Connection {
         }
     }
 
-    /// Sends a connect request and waits for the answer; `None` if the connection ends instead.
+    /// Sends a connect request and waits for the response. Returns `None` if the connection closes.
     pub fn handshake(&mut self, request: &ConnectRequest) -> io::Result<Option<ConnectResponse>> {
         self.send_raw(&connect_frame(request))?;
         self.read_welcome()
     }
 
-    /// Waits for the answer to a connect request; `None` if the connection ends instead.
+    /// Waits for the response to a connect request. Returns `None` if the connection closes.
     pub fn read_welcome(&mut self) -> io::Result<Option<ConnectResponse>> {
         let Some(frame) = self.next_frame()? else {
             return Ok(None);
@@ -161,7 +160,7 @@ impl Connection {
         Ok(xid)
     }
 
-    /// Sends requests in one piece.
+    /// Sends requests in a single write.
     pub fn send_all(&mut self, requests: &[Request]) -> io::Result<()> {
         let mut bytes = BytesMut::new();
         for request in requests {
@@ -173,12 +172,12 @@ impl Connection {
         self.send_raw(&bytes)
     }
 
-    /// Notes that a request sent as raw bytes will be answered.
+    /// Registers a request that was sent as raw bytes, so that its reply can be decoded.
     pub fn expect_reply(&mut self, xid: i32, op: OpCode) {
         self.waiting.push_back((xid, op));
     }
 
-    /// Sends any bytes.
+    /// Sends raw bytes.
     pub fn send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.write_all(bytes)
     }
@@ -203,7 +202,7 @@ impl Connection {
         }
     }
 
-    /// As [`Connection::call`], for a test that fails where there is no answer.
+    /// Like [`Connection::call`], but panics if there is no reply.
     #[track_caller]
     pub fn ask(&mut self, request: &Request) -> Reply {
         let answer = self.call(request);
@@ -235,7 +234,7 @@ impl Connection {
         reply
     }
 
-    /// Sends requests in one piece and waits for all replies; nothing else may come.
+    /// Pipelines requests and waits for all replies. Panics on any other message.
     #[track_caller]
     pub fn ask_all(&mut self, requests: &[Request]) -> Vec<Reply> {
         let sent = self.send_all(requests);
@@ -243,7 +242,7 @@ impl Connection {
         requests.iter().map(|_| self.reply()).collect()
     }
 
-    /// Waits for a reply; nothing else may come.
+    /// Waits for a reply. Panics on any other message.
     #[track_caller]
     pub fn reply(&mut self) -> Reply {
         match self.receive() {
@@ -266,7 +265,7 @@ impl Connection {
         }
     }
 
-    /// Waits for whatever comes next. Replies must come in the order of the requests.
+    /// Waits for the next message. A reply out of request order is an error.
     pub fn receive(&mut self) -> io::Result<Message> {
         let Some(frame) = self.next_frame()? else {
             return Ok(Message::Closed);
@@ -303,7 +302,7 @@ impl Connection {
         }))
     }
 
-    /// Waits for the next frame; `None` once the connection is over.
+    /// Waits for the next frame. Returns `None` once the connection is closed.
     pub fn next_frame(&mut self) -> io::Result<Option<BytesMut>> {
         let codec = FrameCodec::new(FRAME_BYTES_MAX);
         let mut buffer = [0; 64 * 1024];
@@ -321,7 +320,7 @@ impl Connection {
         }
     }
 
-    /// Reads to the end of the connection; returns what came.
+    /// Reads until the connection closes and returns the messages received.
     pub fn read_to_close(&mut self) -> io::Result<Vec<Message>> {
         let mut messages = Vec::new();
         loop {
@@ -332,19 +331,19 @@ impl Connection {
         }
     }
 
-    /// Another limit than [`SILENCE`] for the time the server may stay silent.
+    /// Sets the read timeout, which defaults to [`SILENCE`].
     pub fn set_silence(&self, limit: Duration) -> io::Result<()> {
         self.stream.set_read_timeout(Some(limit))
     }
 
-    /// Ends the sending side.
+    /// Shuts down the write half of the connection.
     pub fn shutdown_write(&self) {
-        // A connection that is over already cannot be ended once more.
+        // This fails if the connection is already closed, which is harmless.
         let _ = self.stream.shutdown(Shutdown::Write);
     }
 }
 
-/// Nothing came within the limit of [`Connection::set_silence`].
+/// Returns true if `error` is a timeout; see [`Connection::set_silence`].
 pub fn is_silence(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -352,7 +351,7 @@ pub fn is_silence(error: &io::Error) -> bool {
     )
 }
 
-/// Whether `error` says that the other side has gone.
+/// Returns true if `error` means that the peer closed the connection.
 pub fn is_closed(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -384,7 +383,7 @@ pub fn hello(timeout_ms: i32) -> ConnectRequest {
     }
 }
 
-/// A request to go on with a session.
+/// A request to resume a session.
 pub fn hello_again(session: &Session, last_zxid: i64) -> ConnectRequest {
     ConnectRequest {
         session_id: Some(session.id),
@@ -465,7 +464,7 @@ pub fn set_acl(path: &str, acl: Vec<AclEntry>) -> Request {
     })
 }
 
-/// `flags` are 5, or 6 for one that is numbered.
+/// Builds a TTL create. `flags` is 5, or 6 for a sequential znode.
 pub fn create_ttl(path: &str, data: &[u8], flags: i32) -> CreateTtl {
     CreateTtl {
         path: path.to_owned(),
@@ -508,7 +507,7 @@ pub fn sync(path: &str) -> Request {
     })
 }
 
-/// Proves who somebody is: `user:password`.
+/// A digest authentication request; `proof` is `user:password`.
 pub fn authenticate(proof: &str) -> Request {
     Request::Auth(Auth {
         auth_type: 0,
@@ -517,7 +516,7 @@ pub fn authenticate(proof: &str) -> Request {
     })
 }
 
-/// A persistent watch; `recursive` for all below the path as well.
+/// A request for a persistent watch, which covers all descendants if `recursive`.
 pub fn add_watch(path: &str, recursive: bool) -> Request {
     Request::AddWatch(AddWatch {
         path: path.to_owned(),
@@ -526,7 +525,7 @@ pub fn add_watch(path: &str, recursive: bool) -> Request {
 }
 
 impl Reply {
-    /// The stat in a successful answer.
+    /// The stat in a successful reply.
     pub fn stat(&self) -> Option<Stat> {
         match &self.result {
             Ok(
@@ -539,7 +538,7 @@ impl Reply {
         }
     }
 
-    /// The data in a successful answer.
+    /// The data in a successful reply.
     pub fn data(&self) -> Option<&[u8]> {
         match &self.result {
             Ok(Response::Data { data, .. }) => data.as_deref(),
@@ -547,7 +546,7 @@ impl Reply {
         }
     }
 
-    /// The path in a successful answer.
+    /// The path in a successful reply.
     pub fn path(&self) -> Option<&str> {
         match &self.result {
             Ok(Response::Path(path) | Response::PathStat { path, .. }) => Some(path),
@@ -555,7 +554,7 @@ impl Reply {
         }
     }
 
-    /// The names in a successful answer.
+    /// The child names in a successful reply.
     pub fn children(&self) -> Option<&[Cow<'static, str>]> {
         match &self.result {
             Ok(Response::Children { children, .. } | Response::Strings(children)) => Some(children),
@@ -563,7 +562,7 @@ impl Reply {
         }
     }
 
-    /// The error code; 0 for none.
+    /// The error code, or 0 on success.
     pub fn code(&self) -> i32 {
         self.result.as_ref().err().copied().unwrap_or(0)
     }

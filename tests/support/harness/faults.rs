@@ -1,9 +1,10 @@
-//! A network of its own for one test, in which any server can be cut off from any other.
+//! A private network for one test, in which any server can be partitioned from any other.
 //!
-//! The test runs itself again in a new network namespace; there, each server has a namespace and an
-//! address, all on one bridge, and the test's clients reach every server whatever is cut. A cut is a
-//! rule of nftables where packets come in, so it can be one-way, and neither side is told. All of it
-//! is gone when the test's process is: nothing outside the namespace is changed.
+//! The test re-executes itself in a new network namespace. There, each server has its own namespace
+//! and address on a common bridge, and the test's clients can reach every server regardless of
+//! partitions. A partition is an nftables rule on incoming packets, so it can be one-way and
+//! neither side is notified. Everything disappears with the test process, and nothing outside the
+//! namespace is changed.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -18,34 +19,34 @@ use crate::prerequisites::require_higher_tier;
 use crate::process::{run, succeed};
 use crate::server::quorate_binary;
 
-/// Set for the test that runs inside.
+/// Environment variable that is set for the re-executed test.
 const INSIDE: &str = "QUORATE_TEST_IS_IN_ITS_NETWORK";
-/// Any test with faults; a second run of a test has no other limit.
+/// Time limit for the re-executed test, which has no other.
 const TEST_LIMIT: Duration = Duration::from_secs(3_600);
 /// Makes `setpriv` run a command that is killed when the thread that started it ends.
 const DIE_WITH_PARENT: [&str; 3] = ["--pdeathsig", "KILL", "--"];
-/// In the place of a server: all clients that use [`Network::client_address`].
+/// A pseudo server ID for all clients that use [`Network::client_address`].
 pub const CLIENTS: u64 = 0;
 
-/// The servers' addresses, and how the links are.
+/// The servers' addresses and the state of their links.
 #[derive(Debug)]
 pub struct Network {
     servers: u64,
     weather: Weather,
 }
 
-/// All that is wrong with the links at one time: from whom, to whom, and what. One direction only.
+/// The current link faults, as source, destination and fault. Each applies in one direction.
 pub type Weather = BTreeSet<(u64, u64, Trouble)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trouble {
-    /// No packet gets there.
+    /// All packets are dropped.
     Cut,
-    /// So many of a hundred packets get lost.
+    /// This percentage of packets is dropped.
     Loss(u8),
 }
 
-/// The rules of `server`, at which packets come in.
+/// Returns the nftables input rules for `server`.
 fn rules(weather: &Weather, server: u64) -> String {
     let here = weather.iter().filter(|(_, to, _)| *to == server);
     let rule = |(from, _, trouble): &(u64, u64, Trouble)| {
@@ -62,8 +63,8 @@ fn rules(weather: &Weather, server: u64) -> String {
     here.map(rule).collect()
 }
 
-/// Runs the test that this is called by in a network with so many servers. There, this returns that network;
-/// out here nothing, once the test has passed in there.
+/// Re-executes the calling test in a private network with `servers` servers. Returns that network
+/// in the inner run, and `None` in the outer run once the inner one has passed.
 pub fn enter(servers: u64) -> io::Result<Option<Network>> {
     if std::env::var_os(INSIDE).is_some() {
         return Network::new(servers).map(Some);
@@ -79,7 +80,7 @@ pub fn enter(servers: u64) -> io::Result<Option<Network>> {
         .args([test, "--exact", "--include-ignored"])
         .args(["--nocapture", "--test-threads=1"]);
     let done = run(command, "", TEST_LIMIT)?;
-    // What passing tests say is for whoever runs them; a failing one's last words come as an error.
+    // Forward the stderr of a passing test. The output of a failing test goes into the error.
     if done.success && done.stdout.contains("1 passed") {
         eprint!("{}", done.stderr);
         return Ok(None);
@@ -89,7 +90,8 @@ pub fn enter(servers: u64) -> io::Result<Option<Network>> {
     Err(io::Error::other(what))
 }
 
-/// A command that runs its arguments as if on a machine of their own, and ends with this process.
+/// Returns a command that runs its arguments in new network, mount and PID namespaces, and dies
+/// with this process.
 pub fn in_own_namespaces() -> Command {
     require_higher_tier("root and namespaces");
     let mut command = inheriting("setpriv");
@@ -107,7 +109,7 @@ pub fn require_namespaces() -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("{remedy} ({error})")))
 }
 
-/// Makes the bridge, and namespaces `s1`, `s2` and so on.
+/// Returns a script that creates the bridge and the namespaces `s1`, `s2` and so on.
 fn script(servers: u64) -> String {
     let mut script = "mkdir -p /run/netns\n\
          mount -t tmpfs none /run/netns\n\
@@ -148,25 +150,25 @@ fn client_address(server: u64) -> IpAddr {
 }
 
 impl Network {
-    /// For a process that [`in_own_namespaces`] has begun.
+    /// Creates the network. The process must have been started by [`in_own_namespaces`].
     pub fn new(servers: u64) -> io::Result<Self> {
         shell(&script(servers))?;
         let weather = Weather::new();
         Ok(Self { servers, weather })
     }
 
-    /// Where `server` listens.
+    /// Returns the main address of `server`.
     pub fn address(&self, server: u64) -> IpAddr {
         address(server)
     }
 
-    /// Where `server` listens for clients that can be cut off from it: whoever uses the other address
-    /// reaches it whatever the weather.
+    /// Returns the address of `server` for clients that are subject to link faults. Clients that
+    /// use the main address always reach the server.
     pub fn client_address(&self, server: u64) -> IpAddr {
         client_address(server)
     }
 
-    /// From now on the links are like this, at each server from one packet to the next.
+    /// Replaces the link faults. The change is atomic at each server.
     pub fn set_weather(&mut self, weather: &Weather) -> io::Result<()> {
         for server in 1..=self.servers {
             let rules = rules(weather, server);
@@ -197,13 +199,13 @@ impl Network {
         ))
     }
 
-    /// As it was set last.
+    /// Returns the current link faults.
     pub fn weather(&self) -> &Weather {
         &self.weather
     }
 
-    /// Destroys the connections that `server` has with `other`, on its side; the other one learns of it
-    /// when it next sends something.
+    /// Destroys the sockets that connect `server` to `other`, on the side of `server` only. The
+    /// peer finds out when it next sends.
     pub fn destroy_connections(&self, server: u64, other: u64) -> io::Result<()> {
         let there = address(other);
         shell(&format!(
@@ -211,7 +213,7 @@ impl Network {
         ))
     }
 
-    /// A command that runs its arguments where `server` is.
+    /// Returns a command that runs its arguments in the network namespace of `server`.
     pub fn command(&self, server: u64) -> Command {
         let mut command = isolated("setpriv");
         command.args(DIE_WITH_PARENT);
@@ -219,7 +221,7 @@ impl Network {
         command
     }
 
-    /// From now on, no packet of any of `from` reaches any of `to`.
+    /// Drops all packets from the servers in `from` to those in `to`.
     pub fn cut(&mut self, from: &[u64], to: &[u64]) -> io::Result<()> {
         let mut weather = self.weather.clone();
         for from in from {
@@ -228,7 +230,7 @@ impl Network {
         self.set_weather(&weather)
     }
 
-    /// From now on, no packet passes between the one group and the other.
+    /// Drops all packets between the two groups, in both directions.
     pub fn split(&mut self, ones: &[u64], others: &[u64]) -> io::Result<()> {
         self.cut(ones, others)?;
         self.cut(others, ones)

@@ -1,8 +1,8 @@
 //! Child processes that cannot outlive their test.
 //!
-//! A [`Process`] writes to a log file and is killed, by its process id, when dropped; if the test is
-//! failing at that moment the end of the log is shown. [`run`] is for programs that end by
-//! themselves: it returns what they printed, or kills them at the deadline.
+//! A [`Process`] writes to a log file and is killed by PID when dropped. If the test is failing at
+//! that point, the end of the log is printed. [`run`] is for programs that exit on their own: it
+//! returns their output, or kills them at the deadline.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -22,9 +22,9 @@ pub use rustix::process::Signal;
 /// How much of a log is shown when a test fails: enough for a Java stack trace or two.
 const LOG_TAIL_BYTES: usize = 12 * 1024;
 
-/// The pause between two looks at something that gives no notice (exit of a child, an open port).
+/// Polling interval for conditions without a notification, such as a child's exit or an open port.
 pub(crate) const POLL: Duration = Duration::from_millis(20);
-/// For programs that end soon, on a machine that has other things to do.
+/// Time limit for short-lived programs on a busy machine.
 const SOON: Duration = Duration::from_secs(120);
 
 /// A running child process with its output in a file.
@@ -47,7 +47,7 @@ impl Process {
         })
     }
 
-    /// Starts `command`, to be told things and to answer; only its errors go to `log`.
+    /// Starts `command` with piped stdin and stdout. Only stderr goes to `log`.
     pub(crate) fn converse(
         name: &str,
         mut command: Command,
@@ -75,14 +75,14 @@ impl Process {
         send_signal(self.id(), signal)
     }
 
-    /// Ends the process at once (SIGKILL) and waits until it is gone.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub fn kill(&mut self) {
-        // Fails only if the process has been waited for already, which is what we want.
+        // Fails only if the process has already been reaped, which is fine.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// The end of what the process has printed so far.
+    /// Returns the end of the process's log.
     pub fn log_tail(&self) -> String {
         let Ok(bytes) = std::fs::read(&self.log) else {
             return String::new();
@@ -121,8 +121,8 @@ pub(crate) fn die_with_this_process(command: &mut Command) {
     command.process_group(WATCHDOG.id().cast_signed());
 }
 
-/// Sends a signal to any process. After SIGSTOP it waits until the process stands still: one thread takes
-/// the signal, and the others go on until that one has had the processor.
+/// Sends a signal to any process. For SIGSTOP, waits until all threads have stopped: one thread
+/// receives the signal, and the others keep running until that thread is scheduled.
 pub fn send_signal(id: u32, signal: Signal) -> io::Result<()> {
     let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
     kill_process(pid.ok_or(io::ErrorKind::NotFound)?, signal)?;
@@ -136,7 +136,7 @@ pub fn send_signal(id: u32, signal: Signal) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether each of its threads is stopped or has ended.
+/// Returns true if every thread of the process is stopped or has exited.
 fn stands_still(id: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{id}/task")).into_iter();
     threads.flatten().flatten().all(|thread| {
@@ -146,7 +146,7 @@ fn stands_still(id: u32) -> bool {
     })
 }
 
-/// What a program that ended by itself has left behind.
+/// The status and output of a program that has exited.
 #[derive(Debug)]
 pub struct Finished {
     pub success: bool,
@@ -156,7 +156,7 @@ pub struct Finished {
     pub stderr: String,
 }
 
-/// Runs a program to its end. One that fails is an error, with what it has said.
+/// Runs a program to completion. If it fails, returns an error that includes its output.
 pub fn succeed(command: &mut Command) -> io::Result<Finished> {
     let done = run_by(command, "", SOON)?;
     if done.success {
@@ -170,7 +170,7 @@ pub fn succeed(command: &mut Command) -> io::Result<Finished> {
     )))
 }
 
-/// Runs a program to its end, feeding it `input`; one that runs for longer than `limit` is killed.
+/// Runs a program to completion with `input` on stdin. Kills it if it runs longer than `limit`.
 pub fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Finished> {
     run_by(&mut command, input, limit)
 }

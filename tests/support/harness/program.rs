@@ -1,8 +1,8 @@
-//! Programs of the tests in other languages: Java, compiled once per run with the jars that Debian packages, and
-//! Python.
+//! Test programs in Java and Python. The Java programs are compiled once per run, against the jars
+//! that Debian packages.
 //!
-//! A [`Program`] is told what to do while it runs, and says what it sees: a line on its standard input is for
-//! one of those in it, `NAME COMMAND`; so is a line on its standard output from one of them, `NAME ANSWER`.
+//! A [`Program`] hosts named actors and is driven by a line protocol. A line `NAME COMMAND` on
+//! stdin is addressed to an actor, and a line `NAME ANSWER` on stdout comes from one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,7 +20,7 @@ use crate::server::class_path;
 
 const SUITES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compatibility");
 
-/// The command that runs `main` of `tests/compatibility/<folder>/java`; it still lacks its arguments.
+/// Returns the command, without arguments, that runs `main` of `tests/compatibility/<folder>/java`.
 pub fn java_program(folder: &str, jars: &[&str], main: &str) -> Command {
     static COMPILED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let sources = Path::new(SUITES).join(folder).join("java");
@@ -54,7 +54,8 @@ fn compile(sources: &Path, jars: &[&str], classes: &Path) -> io::Result<()> {
     succeed(&mut javac).map(drop)
 }
 
-/// The command that runs a script of `tests/compatibility/<folder>/python`; it still lacks its arguments.
+/// Returns the command, without arguments, that runs a script in
+/// `tests/compatibility/<folder>/python`.
 pub fn python_program(folder: &str, script: &str) -> Command {
     let mut command = inheriting("python3");
     command
@@ -63,10 +64,10 @@ pub fn python_program(folder: &str, script: &str) -> Command {
     command
 }
 
-/// Whom an answer is for.
+/// The channel for each actor's responses, by actor name.
 type Listeners = Arc<Mutex<BTreeMap<String, Sender<String>>>>;
 
-/// It is killed, by its process id, when dropped.
+/// A running test program. It is killed by PID when dropped.
 #[derive(Debug)]
 pub struct Program {
     process: Process,
@@ -76,7 +77,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// Starts it. What it prints as errors goes to `log`, the end of which is shown if the test fails.
+    /// Starts the program. Its stderr goes to `log`, whose end is printed if the test fails.
     pub fn start(mut command: Command, server: &str, log: &Path) -> Self {
         command.arg(server);
         let started = Process::converse(&log.display().to_string(), command, log);
@@ -87,12 +88,12 @@ impl Program {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 let (name, answer) = line.split_once(' ').unwrap_or((&line, ""));
                 match lock(&to).get(name) {
-                    // Nobody may be there to hear it once the test has failed.
+                    // The receiver may be gone if the test has failed.
                     Some(listener) => drop(listener.send(answer.to_owned())),
                     None => eprintln!("a program prints {line:?}"),
                 }
             }
-            // Who waits for an answer learns that there will be none.
+            // Disconnect the channels, so that waiting receivers see that no response will come.
             lock(&to).clear();
         });
         Self {
@@ -103,7 +104,7 @@ impl Program {
         }
     }
 
-    /// What one of those in it answers. To be called before that one is told anything.
+    /// Returns a receiver for an actor's responses. Call this before sending the actor any command.
     pub fn listen(&self, name: &str) -> Receiver<String> {
         let (to, answers) = channel();
         let before = lock(&self.listeners).insert(name.to_owned(), to);
@@ -111,7 +112,7 @@ impl Program {
         answers
     }
 
-    /// Where one of those in it is told what to do.
+    /// Returns a handle for sending commands to an actor.
     pub fn input(&self, name: &str) -> Input {
         Input {
             name: name.to_owned(),
@@ -119,17 +120,17 @@ impl Program {
         }
     }
 
-    /// SIGSTOP: it keeps its connections and does nothing.
+    /// Pauses the program with SIGSTOP. Its connections stay open.
     pub fn freeze(&self) -> io::Result<()> {
         self.process.signal(Signal::STOP)
     }
 
-    /// SIGCONT.
+    /// Resumes the program with SIGCONT.
     pub fn thaw(&self) -> io::Result<()> {
         self.process.signal(Signal::CONT)
     }
 
-    /// Ends it at once (SIGKILL), and waits until it is gone.
+    /// Kills the program with SIGKILL and waits for it to exit.
     pub fn kill(&mut self) {
         self.process.kill();
         if let Some(reader) = self.reader.take() {
@@ -144,7 +145,7 @@ impl Drop for Program {
     }
 }
 
-/// Where one of those in a program is told what to do.
+/// A handle for sending commands to one actor of a program.
 #[derive(Debug)]
 pub struct Input {
     name: String,
@@ -152,10 +153,10 @@ pub struct Input {
 }
 
 impl Input {
-    /// Tells it, and does not wait for it.
+    /// Sends a command without waiting for a response.
     pub fn tell(&self, command: &str) {
         let mut input = lock(&self.input);
-        // A program that has ended is noticed by its missing answer.
+        // If the program has exited, the caller notices the missing response.
         let _ = writeln!(input, "{} {command}", self.name);
         let _ = input.flush();
     }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use crate::ensemble::PATIENCE;
 use crate::process::POLL;
 
-/// The name of the test on whose thread this is called, without its modules.
+/// Returns the name of the test that runs on the current thread, without its module path.
 pub fn name() -> String {
     let thread = thread::current();
     let whole = thread.name().unwrap_or("a test");
@@ -21,7 +21,7 @@ pub fn say(line: &str) {
     let _ = writeln!(io::stderr(), "{}: {line}", name());
 }
 
-/// Looks again and again until it finds something; fails with what it saw last when it never does.
+/// Polls `look` until it returns `Ok`. On timeout, panics with the last error.
 #[track_caller]
 pub fn until<T, E: Display>(mut look: impl FnMut() -> Result<T, E>) -> T {
     let deadline = Instant::now() + PATIENCE;
@@ -34,7 +34,7 @@ pub fn until<T, E: Display>(mut look: impl FnMut() -> Result<T, E>) -> T {
     }
 }
 
-/// Fails, and shows the text, unless this is in it.
+/// Fails, printing `text`, unless it contains `part`.
 #[track_caller]
 pub fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in:\n{text}");
@@ -54,14 +54,14 @@ pub fn numbers_in(text: &str) -> Vec<u64> {
     words.filter_map(|word| word.parse().ok()).collect()
 }
 
-/// Fails, and shows the text, unless it begins like this.
+/// Fails, printing `text`, unless it starts with `beginning`.
 #[track_caller]
 pub fn assert_begins(text: &str, beginning: &str) {
     let begins = text.starts_with(beginning);
     assert!(begins, "{beginning:?} does not begin:\n{text}");
 }
 
-/// A number in the environment.
+/// Parses an environment variable as a number. Returns `None` if it is unset.
 pub fn number<T: FromStr>(variable: &str) -> Option<T> {
     let text = std::env::var(variable).ok()?;
     let number = text.parse().ok();

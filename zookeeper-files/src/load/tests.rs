@@ -15,7 +15,7 @@ type OneAcl = [(i32, &'static str, &'static str); 1];
 
 const OPEN: OneAcl = [(31, "world", "anyone")];
 const SESSION: i64 = 0x1000_0000_0000_0001;
-/// Behind a transaction since 3.6: the version of the digest, and the digest.
+/// The suffix of a transaction since 3.6: the digest version and the digest.
 const DIGEST: &[u8] = b"\0\0\0\x02\x01\x02\x03\x04\x05\x06\x07\x08";
 
 /// The data directory of one server.
@@ -75,7 +75,7 @@ fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
     out.to_vec()
 }
 
-/// A transaction as a log has it.
+/// Encodes a transaction as a log record.
 fn txn(zxid: i64, kind: i32, body: &(impl Serialize + ?Sized)) -> Vec<u8> {
     raw_txn(zxid, kind, &encode(body))
 }
@@ -152,11 +152,11 @@ fn seal(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-fn folders_without_files_of_zookeeper_hold_nothing() {
+fn directories_without_zookeeper_data_load_as_none() {
     let server = Server::new();
     assert!(server.load().unwrap().is_none());
     assert_eq!(summarize(&server.folders()).unwrap(), None);
-    // It died before it wrote anything into them.
+    // The server crashed before writing to its files.
     server.write("snapshot.0", b"");
     server.write("log.1", b"");
     assert!(server.load().unwrap().is_none());
@@ -166,14 +166,14 @@ fn folders_without_files_of_zookeeper_hold_nothing() {
 }
 
 #[test]
-fn every_type_of_transaction_has_the_effect_it_had() {
+fn every_transaction_type_is_replayed() {
     let server = Server::new();
     let acl = [(1, "digest", "u:x")].to_vec();
     let sub = |kind: i32, body: Vec<u8>| (kind, bytes::Bytes::from(body));
     let txns = [
         txn(1, -10, &30_000),
         create(2, "/a", 1),
-        // As before 3.3.3.
+        // The format before 3.3.3.
         txn(3, 1, &("/a/v0", None::<&str>, OPEN.to_vec(), false)),
         txn(4, 15, &("/e", "", OPEN.to_vec(), true, 2)),
         txn(5, 19, &("/c", "", OPEN.to_vec(), 3)),
@@ -231,9 +231,9 @@ fn every_type_of_transaction_has_the_effect_it_had() {
     );
 }
 
-/// With its ephemerals or without, with a digest or without.
+/// The close record may or may not include the ephemerals and a digest.
 #[test]
-fn a_session_ends_in_every_version_alike() {
+fn close_session_is_replayed_in_every_format() {
     let paths = encode(&vec!["/e"]);
     for ends in [
         vec![],
@@ -257,7 +257,7 @@ fn a_session_ends_in_every_version_alike() {
 }
 
 #[test]
-fn a_log_ends_wherever_it_was_cut() {
+fn a_truncated_log_loads_up_to_its_last_complete_record() {
     let txns = [create(1, "/a", 1), create(2, "/b", 2), create(3, "/c", 3)];
     let whole = log(&txns);
     let ends: Vec<usize> = (0..=txns.len()).map(|n| log(&txns[..n]).len()).collect();
@@ -270,7 +270,7 @@ fn a_log_ends_wherever_it_was_cut() {
             let restored = server.restored();
             let known = ends.iter().filter(|end| **end <= cut).count() - 1;
             assert_eq!(restored.transactions, known as u64, "cut at {cut}");
-            // What is cut within the zeros that begin a record cannot be told from zeros.
+            // A cut within a record's leading zeros is indistinguishable from padding.
             let end = ends[known];
             let is_torn = whole[end..cut].iter().any(|byte| *byte != 0);
             let torn = restored.torn.map(|(_, offset)| offset);
@@ -280,7 +280,7 @@ fn a_log_ends_wherever_it_was_cut() {
 }
 
 #[test]
-fn damage_with_transactions_behind_it_is_refused() {
+fn damage_followed_by_valid_transactions_is_rejected() {
     let first = log(&[create(1, "/a", 1)]).len();
     let second = log(&[create(1, "/a", 1), create(2, "/b", 2)]).len();
     let whole = log(&[create(1, "/a", 1), create(2, "/b", 2), create(3, "/c", 3)]);
@@ -303,7 +303,7 @@ fn damage_with_transactions_behind_it_is_refused() {
 }
 
 #[test]
-fn missing_files_are_noticed() {
+fn gaps_between_logs_are_detected() {
     let epoch = |epoch: i64, counter: i64| (epoch << 32) | counter;
     for (first, next, is_whole) in [
         (2, 3, true),
@@ -328,9 +328,9 @@ fn missing_files_are_noticed() {
     }
 }
 
-/// `quorate check` is run while ZooKeeper still is.
+/// `quorate check` can run while ZooKeeper is still writing.
 #[test]
-fn a_log_that_has_grown_since_it_was_listed_ends_there_and_is_no_damage() {
+fn a_growing_log_is_read_to_its_listed_size_without_error() {
     let server = Server::new();
     let one = txn(1, -10, &4000);
     server.write("log.1", &log(&[one.clone(), txn(2, -10, &4000)]));
@@ -346,7 +346,7 @@ fn a_log_that_has_grown_since_it_was_listed_ends_there_and_is_no_damage() {
 }
 
 #[test]
-fn logs_without_a_snapshot_have_to_begin_at_the_beginning() {
+fn logs_without_a_snapshot_must_start_at_the_first_transaction() {
     let server = Server::new();
     server.write("log.5", &log(&[create(5, "/a", 1)]));
     let error = server.refusal();
@@ -361,7 +361,7 @@ fn logs_without_a_snapshot_have_to_begin_at_the_beginning() {
 }
 
 #[test]
-fn a_snapshot_that_is_not_whole_is_passed_over_if_the_logs_have_everything() {
+fn an_incomplete_snapshot_is_skipped_only_if_the_logs_cover_it() {
     let server = Server::new();
     snapshot(&server, 1, &["/s"]);
     let newest = snapshot(&server, 3, &["/s", "/a", "/b"]);
@@ -381,7 +381,7 @@ fn a_snapshot_that_is_not_whole_is_passed_over_if_the_logs_have_everything() {
         "{error}"
     );
 
-    // It came from a leader of epoch 5, with transactions that are in no log.
+    // The snapshot came from a leader of epoch 5 and holds transactions that are in no log.
     let epoch = 5 << 32;
     let later = log(&[create(epoch + 1, "/c", 3)]);
     server.write(&format!("log.{:x}", epoch + 1), &later);
@@ -408,7 +408,7 @@ fn a_snapshot_that_is_not_whole_is_passed_over_if_the_logs_have_everything() {
 }
 
 #[test]
-fn a_snapshot_with_more_than_the_logs_is_refused() {
+fn a_snapshot_ahead_of_the_logs_is_rejected() {
     let server = Server::new();
     let bytes = snapshot(&server, 3, &["/a"]);
     fs::remove_file(server.path("snapshot.3")).unwrap();
@@ -467,13 +467,13 @@ fn snapshots_of_every_version_and_compression_are_read() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
             server.write(name, &damaged);
-            // A changed bit of a compressed stream may mean the same.
+            // A flipped bit in a compressed stream may leave the contents unchanged.
             if let Ok(loaded) = server.load() {
                 let digest = loaded.expect("there are data").state.digest();
                 let is_same = name != "snapshot.9" && digest == restored.state.digest();
                 assert!(is_same, "{name}, {at}");
             }
-            // There an older version would have ended.
+            // A snapshot of an older version ends here, so truncation is undetectable.
             if [plain.len(), digest_bytes].contains(&at) {
                 continue;
             }
@@ -494,7 +494,7 @@ fn snapshots_of_every_version_and_compression_are_read() {
 }
 
 #[test]
-fn what_no_known_version_writes_is_refused() {
+fn unknown_records_and_format_versions_are_rejected() {
     for (record, part) in [
         (txn(1, 99, &1), "type 99 at byte 16"),
         (txn(1, 2, &("/a", 1)), "4 trailing bytes"),
@@ -513,7 +513,7 @@ fn what_no_known_version_writes_is_refused() {
 }
 
 #[test]
-fn snapshots_and_logs_belong_where_the_configuration_says() {
+fn logs_must_be_in_the_configured_log_directory() {
     let server = Server::new();
     snapshot(&server, 1, &["/s"]);
     let logs = server.0.path().join("logs");
@@ -542,7 +542,7 @@ fn progress_ends_at_the_last_byte() {
 }
 
 #[test]
-fn an_export_is_loaded_as_the_state_it_was() {
+fn an_export_loads_as_the_same_state() {
     let server = Server::new();
     let txns = [
         txn(1, -10, &30_000),
@@ -579,8 +579,9 @@ fn an_export_is_loaded_as_the_state_it_was() {
     assert!(again.unwrap_err().to_string().contains("is not empty"));
 }
 
-/// What a client can do with few paths, sessions and kinds, in any order, after a snapshot that holds
-/// anything: every znode has a parent, every ephemeral a session, no number comes again.
+/// Replays arbitrary transactions on a few paths, sessions and znode kinds after an arbitrary
+/// snapshot. Every znode must have a parent, every ephemeral a session, and no sequence number may
+/// repeat.
 mod any_log {
     use proptest::collection::vec;
     use proptest::prelude::*;
@@ -654,13 +655,13 @@ mod any_log {
 
 #[test]
 fn a_missing_log_may_be_elsewhere_unless_zookeeper_left_its_log_directory_empty() {
-    // The names of the files, whether `dataLogDir` is another folder that ZooKeeper has used, and what follows for a
-    // tree that is used, and for an empty one.
+    // Each case has the file names, the state of `dataLogDir` (same as `dataDir`, used by
+    // ZooKeeper, or new), and the expected results for a used tree and for an empty one.
     let (same, used, new) = ("the same", "used", "new");
     for (names, logs, expected) in [
         (&[][..], same, [false, false]),
         (&[], used, [false, false]),
-        // Version 3.4 writes no first snapshot.
+        // Version 3.4 writes no initial snapshot.
         (&[], new, [true, true]),
         (&["snapshot.0"], same, [true, true]),
         (&["snapshot.0"], used, [true, false]),
@@ -693,7 +694,7 @@ fn a_missing_log_may_be_elsewhere_unless_zookeeper_left_its_log_directory_empty(
 }
 
 #[test]
-fn a_half_written_epoch_keeps_no_data_from_being_loaded_and_is_told() {
+fn an_empty_epoch_file_is_reported_and_does_not_prevent_loading() {
     for name in ["currentEpoch", "acceptedEpoch"] {
         let server = Server::new();
         let epoch = 5 << 32;

@@ -1,4 +1,4 @@
-//! What stands behind the last whole transaction of a log.
+//! Examines the bytes after the last complete transaction of a log.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,27 +10,27 @@ use super::{END, FRAME_BYTES};
 use crate::epochs::epoch_of;
 use crate::records::{TxnHeader, kind};
 
-/// What follows.
+/// The contents of a log's tail.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Tail {
-    /// Nothing, or what ZooKeeper fills files with.
+    /// Nothing, or only ZooKeeper's zero padding.
     Zeros,
-    /// The beginning of a transaction that was never written to its end.
+    /// A partially written transaction.
     Torn,
-    /// A whole transaction.
+    /// A complete transaction at offset `at`.
     Transaction { at: u64 },
 }
 
-/// Read at a time.
+/// Bytes per read.
 const WINDOW: usize = 1 << 20;
-/// What decides whether a transaction may begin at a byte.
+/// Bytes needed to decide whether a transaction may start at an offset.
 const HEAD_BYTES: usize = FRAME_BYTES + TxnHeader::BYTES;
-/// No ensemble has so many elections from one transaction to the next.
+/// An upper bound on the number of elections between two consecutive transactions.
 const EPOCHS_MAX: i64 = 1 << 20;
-/// Chance finds none at all. Whoever fills a file with beginnings shall not keep us for ever.
+/// Limits the work on a file crafted with many plausible record headers. Random data yields none.
 const CANDIDATES_MAX: u32 = 1000;
 
-/// Checksum and length of a transaction, if these can be the first bytes of one.
+/// Returns the checksum and length if `bytes` can be the start of a record.
 pub(super) fn frame(bytes: &[u8]) -> Option<(u32, usize)> {
     let (checksum, length): (i64, i32) = jute::decode(bytes).ok()?;
     let checksum = u32::try_from(checksum).ok().filter(|sum| *sum != 0)?;
@@ -38,7 +38,7 @@ pub(super) fn frame(bytes: &[u8]) -> Option<(u32, usize)> {
     (length >= TxnHeader::BYTES).then_some((checksum, length))
 }
 
-/// Looks for a transaction after `newest`, at any byte.
+/// Searches every offset from `from` for a transaction newer than `newest`.
 pub(super) fn examine(path: &Path, from: u64, newest: Zxid) -> io::Result<Tail> {
     let mut file = File::open(path)?;
     let end = file.metadata()?.len();
@@ -70,7 +70,7 @@ pub(super) fn examine(path: &Path, from: u64, newest: Zxid) -> io::Result<Tail> 
 }
 
 fn beginning(head: &[u8], newest: Zxid) -> Option<(u32, usize)> {
-    // Nearly all end here.
+    // This check rejects nearly all offsets.
     if !head.starts_with(&[0; 4]) {
         return None;
     }

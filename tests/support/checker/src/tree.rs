@@ -1,8 +1,8 @@
-//! A tree of znodes as simply as it can be put: a map from paths to znodes.
+//! A minimal model of the znode tree: a map from paths to znodes.
 //!
-//! It says what ZooKeeper's rules make of a write ([`Tree::write`]) and what a read shows. It was
-//! written from the rules, not from the server's tree, so that the two can be held against each
-//! other. It knows no quotas: [`Tree::has_quotas`] says when that matters.
+//! The model applies ZooKeeper's rules to writes ([`Tree::write`]) and reads. It was written from
+//! the rules, independently of the server's tree, so that the two can be compared. It does not
+//! implement quotas; [`Tree::has_quotas`] reports when that matters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ mod extensions;
 
 const CONFIG: &str = "/zookeeper/config";
 const QUOTA: &str = "/zookeeper/quota";
-/// Nobody may delete these.
+/// System znodes, which cannot be deleted.
 const SYSTEM: [&str; 4] = ["/", "/zookeeper", QUOTA, CONFIG];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Znode {
     pub data: Data,
-    /// `None`: everybody may do everything.
+    /// `None` is the open ACL.
     pub acl: Option<Arc<[Acl]>>,
     pub kind: CreateKind,
     pub stat: Stat,
@@ -32,16 +32,16 @@ pub struct Znode {
 /// A change of one znode, as watches see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Never [`EventKind::ChildrenChanged`]: that follows from the others.
+    /// Never [`EventKind::ChildrenChanged`], which is derived from creates and deletes.
     pub kind: EventKind,
     pub path: Path,
-    /// Of the znode: the new one for a create, the last one for a delete.
+    /// The znode's ACL: the initial one for a create, the last one for a delete.
     pub acl: Option<Arc<[Acl]>>,
-    /// Of the znode whose children have changed, if any have.
+    /// The parent's ACL, if its children changed.
     pub parent_acl: Option<Arc<[Acl]>>,
 }
 
-/// Who writes, when, and by which settings.
+/// The context of a write: its zxid, time, author and the settings in effect.
 #[derive(Clone, Copy, Debug)]
 pub struct Author<'a> {
     pub zxid: i64,
@@ -54,9 +54,9 @@ pub struct Author<'a> {
 #[derive(Clone, Debug)]
 pub struct Tree {
     znodes: BTreeMap<Path, Znode>,
-    /// All that was done, in order, until somebody takes it.
+    /// All changes in order, until the caller drains them.
     pub changes: Vec<Change>,
-    /// Znodes as they were before each step of the multi that is under way.
+    /// The undo log of the multi in progress: each znode's state before each step.
     undo: Option<Vec<(Path, Option<Znode>)>>,
 }
 
@@ -89,14 +89,15 @@ impl Tree {
         self.znodes.iter()
     }
 
-    /// The znodes that end with a session.
+    /// Returns the paths of the ephemerals that a session owns.
     pub fn ephemerals_of(&self, session: i64) -> impl Iterator<Item = &Path> {
         let owned = self.znodes.iter();
         let owned = owned.filter(move |(_, znode)| znode.stat.ephemeral_owner == session);
         owned.map(|(path, _)| path)
     }
 
-    /// Whether somebody has set a quota, so that writes may be refused for what is not known here.
+    /// Returns true if a quota was ever set, so the server may reject writes that this model
+    /// accepts.
     #[must_use]
     pub fn has_quotas(&self) -> bool {
         self.znodes[QUOTA].created > 0
@@ -122,13 +123,13 @@ impl Tree {
             .take_while(move |(path, _)| path.starts_with(&prefix))
     }
 
-    /// A znode that was there all along, if there is none yet.
+    /// Inserts a pre-existing znode, unless the path exists. Records no change.
     pub(crate) fn plant(&mut self, path: &str) {
         let planted = self.znodes.entry(path.into());
         planted.or_insert_with(|| Znode::with(0));
     }
 
-    /// Answers a read, whoever asks. Names are in order.
+    /// Performs a read without checking ACLs. Names are sorted.
     ///
     /// # Errors
     ///
@@ -177,7 +178,7 @@ impl Tree {
         })
     }
 
-    /// Does a write, or refuses it and changes nothing.
+    /// Applies a write, or rejects it and changes nothing.
     ///
     /// # Errors
     ///
@@ -190,7 +191,7 @@ impl Tree {
         }
     }
 
-    /// A write that may stand in a multi.
+    /// Applies a write that is allowed inside a multi.
     fn part(&mut self, author: &Author<'_>, part: &Request) -> Result<Reply, ErrorCode> {
         match part {
             Request::Create {
@@ -225,7 +226,7 @@ impl Tree {
         }
     }
 
-    /// All, or nothing and the reason.
+    /// Applies all parts, or rolls back and returns an error code for each part.
     fn multi(&mut self, author: &Author<'_>, parts: &[Request]) -> Vec<PartResult> {
         let before = self.changes.len();
         self.undo = Some(Vec::new());
@@ -334,7 +335,7 @@ impl Tree {
         Ok(Reply::Nothing)
     }
 
-    /// Deletes a znode, whoever asks.
+    /// Deletes a znode without any checks.
     fn remove(&mut self, path: &Path, zxid: i64) {
         let acl = self.put(path, None).and_then(|znode| znode.acl);
         let mut parent_acl = None;
@@ -388,7 +389,7 @@ impl Tree {
         })))
     }
 
-    /// Deletes what the session owned.
+    /// Deletes the session's ephemerals.
     pub fn end_session(&mut self, session: i64, zxid: i64) {
         let owned: Vec<Path> = self.ephemerals_of(session).cloned().collect();
         for path in owned {
@@ -396,7 +397,7 @@ impl Tree {
         }
     }
 
-    /// Deletes those containers and TTL znodes that are due.
+    /// Deletes the container and TTL znodes among `paths` that have expired.
     pub fn reap(&mut self, (zxid, time_ms): (i64, i64), paths: &[Path], never_used_ms: i64) {
         for path in paths {
             let is_due = self.znodes.get(path).is_some_and(|znode| {
@@ -415,7 +416,7 @@ impl Tree {
         }
     }
 
-    /// Takes over a membership, if anything in it is new.
+    /// Writes the membership to the config znode, if it has changed or is newer.
     pub fn configure(&mut self, zxid: i64, members: &str, changed_ms: i64) {
         let znode = &self.znodes[CONFIG];
         let old = znode.data.0.clone().unwrap_or_default();
@@ -441,7 +442,7 @@ impl Tree {
         self.znodes.get(path).ok_or(ErrorCode::NoNode)
     }
 
-    /// Changes a znode, if there is one, and says what its stat is then.
+    /// Modifies a znode, if it exists, and returns its new stat.
     fn change(&mut self, path: &Path, change: impl FnOnce(&mut Znode)) -> Stat {
         let Some(znode) = self.znodes.get_mut(path) else {
             return Stat::default();
@@ -453,7 +454,7 @@ impl Tree {
         znode.stat
     }
 
-    /// Puts a znode where there is another or none, or takes it away. Returns the one before.
+    /// Inserts, replaces or removes a znode. Returns the previous one.
     fn put(&mut self, path: &Path, znode: Option<Znode>) -> Option<Znode> {
         let before = match znode {
             Some(znode) => self.znodes.insert(Path::clone(path), znode),
@@ -482,7 +483,7 @@ impl Tree {
 }
 
 impl Znode {
-    /// One that nobody has created, with so many children.
+    /// Returns a pre-existing znode with the given number of children.
     fn with(children: i32) -> Self {
         Self {
             data: Data::from(""),
@@ -497,7 +498,7 @@ impl Znode {
         }
     }
 
-    /// Children came or went.
+    /// Updates the stat after the number of children changed by `more`.
     fn count_children(&mut self, more: i32, zxid: i64) {
         self.stat.num_children += more;
         let children = i64::from(self.stat.num_children).cast_unsigned();
@@ -524,7 +525,7 @@ fn allow(author: &Author<'_>, znode: &Znode, wanted: Perms) -> Result<(), ErrorC
     }
 }
 
-/// The ACL that a znode gets; `None` stands for the open one.
+/// Resolves the ACL to store on a znode; `None` is the open ACL.
 fn resolve(author: &Author<'_>, acl: Option<&[AclEntry]>) -> Result<Option<Arc<[Acl]>>, ErrorCode> {
     let Some(acl) = acl else {
         return Ok(None);
@@ -549,7 +550,7 @@ fn check_path(path: &str) -> Result<(), ErrorCode> {
     ZnodePath::check(path).map_err(|_| ErrorCode::BadArguments)
 }
 
-/// Around the end, and past -1, which means "any".
+/// Increments a version, wrapping on overflow and skipping -1, which means "any".
 fn next_version(version: i32) -> i32 {
     match version.wrapping_add(1) {
         -1 => 0,
@@ -561,7 +562,7 @@ fn length(data: &Data) -> i32 {
     i32::try_from(data.length()).unwrap_or(i32::MAX)
 }
 
-/// The path of the parent; of the root that is nothing, and of a path without slashes, too.
+/// Returns the parent's path, or `None` if `path` has no slash. The root is its own parent.
 #[must_use]
 pub fn parent_of(path: &str) -> Option<&str> {
     match path.rfind('/')? {

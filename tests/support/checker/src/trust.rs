@@ -194,7 +194,7 @@ pub fn shortfalls(figures: &[Figure]) -> Vec<String> {
     messages
 }
 
-/// One figure for each name, in the order in which they were first recorded.
+/// Returns one combined figure per name, in the order in which the names were first recorded.
 #[must_use]
 pub fn current(figures: &[Figure]) -> Vec<Figure> {
     let mut names: Vec<&str> = Vec::new();
@@ -207,8 +207,9 @@ pub fn current(figures: &[Figure]) -> Vec<Figure> {
     names.into_iter().filter_map(|name| sum(of(name))).collect()
 }
 
-/// Runs of many seeds add up. Of those with the same seeds the newest counts, and one whose seeds
-/// are all among those of another adds none, but for its violations.
+/// Sums runs over seed ranges; for other figures, returns the newest run. Of runs with the same
+/// seeds only the newest counts. A run whose seeds are covered by another contributes only its
+/// violations.
 fn sum<'f>(runs: impl Iterator<Item = &'f Figure> + Clone) -> Option<Figure> {
     let newest = runs.clone().last()?;
     if !newest.seeds.contains("..") {
@@ -234,7 +235,7 @@ fn sum<'f>(runs: impl Iterator<Item = &'f Figure> + Clone) -> Option<Figure> {
     })
 }
 
-/// Of several figures with one aim the one that is furthest from it, with the violations of all.
+/// Returns the figure with the lowest count, carrying the violations and dates of all `figures`.
 fn least(figures: &[Figure]) -> Option<Figure> {
     let mut least = figures
         .iter()
@@ -268,7 +269,7 @@ fn row(label: &str, figure: &Figure) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
-/// The bounds of ranges such as `1..20, 31..40`.
+/// Parses ranges such as `1..20, 31..40` into their bounds.
 fn bounds(ranges: &str) -> Option<Vec<(u64, u64)>> {
     let bounds = ranges.split(", ").map(|range| {
         let (first, last) = range.split_once("..")?;
@@ -277,7 +278,7 @@ fn bounds(ranges: &str) -> Option<Vec<(u64, u64)>> {
     bounds.collect()
 }
 
-/// Whether all seeds of the second are among the first.
+/// Returns true if every range in `others` lies within one of `ranges`.
 fn covers(ranges: &str, others: &str) -> bool {
     let (Some(ranges), Some(others)) = (bounds(ranges), bounds(others)) else {
         return false;
@@ -290,7 +291,7 @@ fn covers(ranges: &str, others: &str) -> bool {
     others.into_iter().all(is_in)
 }
 
-/// Ranges of seeds, those that follow each other as one.
+/// Formats seed ranges, merging adjacent ones.
 fn joined(ranges: &[&str]) -> String {
     let ranges = ranges.join(", ");
     let Some(mut bounds) = bounds(&ranges) else {
@@ -317,7 +318,7 @@ impl Aim {
             .collect()
     }
 
-    /// The label of the row. One that combines several figures says how many.
+    /// Returns the label of the row, with the number of figures if it combines several.
     fn label(&self, figures: usize) -> String {
         match figures {
             0 | 1 => self.what.to_owned(),
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_other_seeds_add_up_and_a_run_of_the_same_seeds_takes_the_place_of_the_old_one() {
+    fn runs_of_different_seeds_add_up_and_reruns_replace_earlier_runs() {
         let figures = [
             figure("sim-hours", 400.0, "1..10"),
             figure("sim-hours", 500.0, "1..10"),
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_that_are_run_again_are_not_counted_twice_but_what_they_violate_is() {
+    fn rerun_seeds_add_violations_but_no_count() {
         let mut again = figure("sim-hours", 50.0, "3..4");
         again.violations = 1;
         let figures = [figure("sim-hours", 400.0, "1..10, 21..30"), again];

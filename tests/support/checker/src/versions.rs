@@ -1,9 +1,9 @@
-//! Znodes without a log: what answers say of one, held against each other.
+//! Cross-checks the responses about each znode, without a log.
 //!
-//! A znode is told from others at its path by the zxid that created it. All who were shown one of its
-//! versions were shown the same; later versions have later zxids; a reply shows the version of its own
-//! zxid; and what somebody saw later was there all the time since its creation. An ephemeral is there
-//! while its session is known to live, and not once it is known to have been closed.
+//! Znodes at the same path are distinguished by their creation zxid. All observations of a version
+//! must agree, later versions have later zxids, and a response shows the version that was current
+//! at its zxid. A znode exists continuously from its creation to its last observation. An ephemeral
+//! exists while its session is known to be alive, and not after the session is known to be closed.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,24 +15,24 @@ use crate::judge::Judge;
 use crate::promise::Promise;
 use crate::sessions;
 
-/// A znode as one answer, or one server in the end, shows it.
+/// An observation of a znode, in a response or in a server's final tree.
 struct Sight<'h> {
     stat: Stat,
     data: Option<&'h Data>,
-    /// The zxid of the state that it shows, if it is known.
+    /// The zxid of the observed state, if known.
     at: Option<i64>,
-    /// Where the znode was there for certain.
+    /// A zxid at which the znode certainly existed.
     there_at: i64,
     by: &'h dyn Display,
 }
 
-/// All that is known of one path.
+/// All observations of one path.
 #[derive(Default)]
 struct Seen<'h> {
     sights: Vec<Sight<'h>>,
-    /// Answers that say that there is no znode.
+    /// Responses that report `NoNode`, with their zxids.
     absences: Vec<(i64, &'h Operation)>,
-    /// Ephemerals: the session, and the zxid of the create.
+    /// Ephemeral creates: the session and the zxid.
     created: Vec<(i64, i64)>,
     may_be_deleted: bool,
 }
@@ -72,7 +72,8 @@ pub(crate) fn judge(judge: &Judge<'_>) {
                     )
                 });
             }
-            // One whose session cannot have ended before the history did is there in the end.
+            // If the session cannot have ended before the history did, the final trees must have
+            // its ephemeral.
             if history.header.duration == 0 || *expires < history.header.duration {
                 continue;
             }
@@ -129,7 +130,7 @@ fn judge_versions(judge: &Judge<'_>, path: &str, seen: &Seen<'_>) {
     }
 }
 
-/// A znode that was there later was there since its creation.
+/// Checks that no read missed a znode between its creation and a later observation.
 fn judge_absences(judge: &Judge<'_>, path: &str, seen: &Seen<'_>) {
     let mut lives: BTreeMap<i64, &Sight<'_>> = BTreeMap::new();
     for sight in &seen.sights {
@@ -157,7 +158,7 @@ fn seen_of(history: &History) -> BTreeMap<&str, Seen<'_>> {
     let names_state = history.header.promises.replies_name_their_state;
     for operation in &history.operations {
         let zxid = operation.outcome.zxid().unwrap_or_default();
-        // What later parts of a multi have made of it is not in the answer.
+        // The result of one part of a multi does not reflect the later parts.
         let is_whole = !matches!(operation.request, Request::Multi(_));
         let at = (names_state && is_whole).then_some(zxid);
         for (part, answer) in operation.answers() {
@@ -202,13 +203,13 @@ fn seen_of(history: &History) -> BTreeMap<&str, Seen<'_>> {
                 stat: znode.stat,
                 data: Some(&znode.data),
                 at: tree.exact.then_some(tree.zxid),
-                // What was created while it was read may be in it.
+                // The tree may include writes that were applied while it was being read.
                 there_at: tree.zxid.max(znode.stat.mzxid.0),
                 by: tree,
             });
         }
     }
-    // The system's own have versions of their own kind.
+    // System znodes follow different version rules.
     seen.retain(|path, _| *path != "/" && !path.starts_with("/zookeeper"));
     seen
 }

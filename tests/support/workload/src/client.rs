@@ -1,5 +1,5 @@
-//! A client at work: turn by turn it asks for something, goes somewhere else, or does nothing, until
-//! it is told to be calm; then it has to show that it still gets things done.
+//! A workload client. On each turn it sends requests, switches servers or idles, until the faulty
+//! phase ends. It must then show that it can still make progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use crate::raw::{Connected, Pumped, Raw};
 use crate::recorder::Recorder;
 use crate::stage::{Phase, Stage};
 
-/// How long the answer to the last request of a session is waited for.
+/// How long to wait for the response to a session's close request.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// How long a client that stood still looks at what has come in meanwhile.
+/// How long a client processes incoming messages after a pause.
 const GLANCE: Duration = Duration::from_millis(200);
-/// Between two attempts to get anything done, in the end.
+/// Delay between attempts in the final progress check.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// How many requests each subtree may still get.
+/// The number of requests that each subtree may still receive.
 #[derive(Debug)]
 pub(crate) struct Budget(Mutex<Vec<u64>>);
 
@@ -33,7 +33,7 @@ impl Budget {
         Self(Mutex::new((0..subtrees).map(|_| each).collect()))
     }
 
-    /// One that still may, and had better get more.
+    /// Picks a random subtree that has budget left.
     fn subtree(&self, dice: &mut Dice) -> Option<u64> {
         let left = self.0.lock();
         let weights: Vec<u64> = left.iter().map(|left| u64::from(*left > 0)).collect();
@@ -54,7 +54,7 @@ pub(crate) struct Shared {
     pub(crate) stage: Stage,
     pub(crate) budget: Arc<Budget>,
     pub(crate) recorder: Recorder,
-    /// Whether each client got something done in the end, or why not.
+    /// Receives the result of each client's final progress check.
     pub(crate) reports: mpsc::UnboundedSender<Result<(), String>>,
 }
 
@@ -62,10 +62,10 @@ pub(crate) struct Client {
     pub(crate) raw: Raw,
     pub(crate) deeds: Deeds,
     pub(crate) habits: Habits,
-    /// In the order of [`Whim::ALL`].
+    /// Weights, in the order of [`Whim::ALL`].
     pub(crate) whims: Vec<u64>,
     pub(crate) dice: Dice,
-    /// Where it goes next.
+    /// The server to connect to next.
     pub(crate) server: u64,
     pub(crate) shared: Shared,
 }
@@ -82,7 +82,7 @@ impl Client {
                 Phase::Over => break,
                 Phase::Settle(patience) if !has_reported => {
                     let shown = self.show_progress(patience).await;
-                    // Nobody may be listening any more.
+                    // The receiver may be gone.
                     self.shared.reports.send(shown).ok();
                     has_reported = true;
                 }
@@ -109,7 +109,7 @@ impl Client {
         self.raw.leave();
     }
 
-    /// Connects to some server, mostly another one.
+    /// Makes one attempt to reconnect, usually to a different server.
     async fn come_back(&mut self) {
         match self.raw.connect(self.server).await {
             Connected::Yes => {}
@@ -119,7 +119,7 @@ impl Client {
                 self.server = self.raw.another_server(&mut self.dice);
             }
         }
-        // Where it goes when this connection is lost.
+        // Choose the server to use when this connection is lost.
         if self.raw.is_connected() && self.dice.permille(700) {
             self.server = self.raw.another_server(&mut self.dice);
         }
@@ -142,14 +142,14 @@ impl Client {
         }
     }
 
-    /// Asks for what it wants next.
+    /// Sends the next requests.
     fn ask(&mut self) {
         for request in self.next_requests() {
             self.raw.send(request);
         }
     }
 
-    /// None if there were enough.
+    /// Generates the next requests, or none if the budget is spent.
     fn next_requests(&mut self) -> Vec<Request> {
         let Some(subtree) = self.shared.budget.subtree(&mut self.dice) else {
             return Vec::new();
@@ -189,7 +189,7 @@ impl Client {
                         self.oversleep().await;
                     }
                     _ => {
-                        // Writes that meet the end of their session.
+                        // Send writes that race with the session's expiry.
                         self.oversleep().await;
                         self.ask();
                     }
@@ -222,7 +222,7 @@ impl Client {
         }
     }
 
-    /// For a third of its timeout, up to twice that.
+    /// Pauses for between a third of the session timeout and twice the timeout.
     async fn doze(&mut self) {
         let share = f64::from(u32::try_from(self.dice.between(333, 2_000)).unwrap_or(1_000));
         let until = Instant::now() + self.raw.session_timeout().mul_f64(share / 1_000.0);
@@ -231,7 +231,7 @@ impl Client {
         if !self.shared.stage.sleep_until(until).await {
             return;
         }
-        // What it learns first is whether it still has a session.
+        // The next request reveals whether the session survived.
         self.ask();
         self.raw.listen(Instant::now() + GLANCE).await;
         if self.raw.is_connected() && self.raw.session() == session {
@@ -239,7 +239,7 @@ impl Client {
         }
     }
 
-    /// Is silent until about when its session expires: a little less, or a little longer.
+    /// Stays silent until shortly before or after the session expires.
     async fn oversleep(&mut self) {
         self.shared.recorder.mark("overslept");
         let timeout = self.habits.manners.session_timeout;
@@ -247,7 +247,7 @@ impl Client {
         self.shared.stage.sleep_until(until).await;
     }
 
-    /// Writes to what is its own, and tries again until that is done.
+    /// Writes to the client's own znode, retrying until that succeeds or `patience` has elapsed.
     async fn show_progress(&mut self, patience: Duration) -> Result<(), String> {
         let deadline = Instant::now() + patience;
         let path = Places::progress(self.habits.client);
@@ -275,7 +275,7 @@ impl Client {
     }
 }
 
-/// Writes on one server, then syncs and reads on another: what was acknowledged has to be there.
+/// Writes on one server, then syncs and reads on another. The acknowledged write must be visible.
 pub(crate) struct Prober {
     pub(crate) writer: Raw,
     pub(crate) reader: Raw,
@@ -285,7 +285,7 @@ pub(crate) struct Prober {
     pub(crate) every: Duration,
 }
 
-/// How long one step of a probe may take before it is given up.
+/// Timeout for one step of a probe.
 const STEP: Duration = Duration::from_secs(3);
 
 impl Prober {

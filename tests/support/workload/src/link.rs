@@ -1,8 +1,8 @@
-//! One connection: its handshake, requests in their order, and what comes back.
+//! One connection: its handshake, ordered requests and incoming messages.
 //!
-//! Everything that was asked for ends up in the history exactly once: with its answer, or, when the
-//! connection is over (or dropped), as unknown, or as never sent if not all of its bytes had left.
-//! It must not judge answers beyond what it needs to tell which request they are for.
+//! Every request is recorded in the history exactly once. It is recorded with its response or, when
+//! the connection ends or is dropped, as unknown, or as not sent if it was not completely written.
+//! This module must not validate responses beyond matching them to requests.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -27,14 +27,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::recorder::Recorder;
 
-/// Above what any server is configured to send.
+/// Larger than any frame that a server is configured to send.
 const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// What took less to come was there already when it was looked for.
+/// Data that arrives after a shorter wait is treated as having been buffered already.
 const WAITED: Duration = Duration::from_millis(1);
 const READ_BYTES: usize = 4096;
 const REPLY_HEADER_BYTES: usize = 16;
 
-/// Whose connection it is to be, and to whom.
+/// The client and the server of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     pub(crate) client: u32,
@@ -42,12 +42,12 @@ pub(crate) struct Place {
     pub(crate) address: SocketAddr,
 }
 
-/// What a client says first.
+/// The parameters of a connect request.
 #[derive(Clone, Debug)]
 pub(crate) struct Hello {
-    /// To resume, with what is sent as its password.
+    /// The session to resume, and the password to send.
     pub(crate) session: Option<(SessionId, Bytes)>,
-    /// The password is wrong, and meant to be.
+    /// The password is deliberately wrong.
     pub(crate) is_lie: bool,
     pub(crate) seen: i64,
     pub(crate) timeout_ms: i32,
@@ -58,7 +58,7 @@ impl Hello {
         self.session.as_ref().map(|(id, _)| *id)
     }
 
-    /// The frame that says it.
+    /// Encodes the connect request as a frame.
     pub(crate) fn frame(&self) -> BytesMut {
         let nobodys = || Bytes::from_static(&[0; Password::BYTES]);
         let password = self.session.as_ref().map(|(_, password)| password.clone());
@@ -76,7 +76,7 @@ impl Hello {
         frame
     }
 
-    /// The session that a server grants, or what it says instead.
+    /// Returns the granted session, or the step to record if the response grants no valid one.
     fn granted(&self, answer: &ConnectResponse) -> Result<Session, SessionStep> {
         let asked = self.session_id();
         match answer.session_id.filter(|_| answer.timeout_ms > 0) {
@@ -99,7 +99,7 @@ impl Hello {
     }
 }
 
-/// A session, as it was granted.
+/// A session as the server granted it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Session {
     pub(crate) id: SessionId,
@@ -107,18 +107,18 @@ pub(crate) struct Session {
     pub(crate) timeout_ms: u32,
 }
 
-/// What came of a handshake.
+/// The outcome of a handshake.
 pub(crate) enum Opening {
     Granted(Box<Link>, Session),
-    /// The session has ended, or the password was wrong.
+    /// The session has ended, the password was wrong, or the response was invalid.
     Refused,
-    /// The server may have got the question.
+    /// The server may have received the request.
     Unanswered,
-    /// It has not.
+    /// The server cannot have received the request.
     Unreachable,
 }
 
-/// Something that came in.
+/// An incoming response or event.
 #[expect(
     clippy::large_enum_variant,
     reason = "there is one at a time, and nobody keeps it"
@@ -129,14 +129,14 @@ pub(crate) enum Heard {
     Event(EventKind, Path),
 }
 
-/// A request that waits for its answer.
+/// A request in flight.
 struct Pending {
-    /// As it is recorded if none comes.
+    /// The operation to record if no response arrives.
     operation: Operation,
     xid: Xid,
     op: Option<OpCode>,
     asked: Instant,
-    /// How many bytes of the connection have to leave for it to be complete.
+    /// The offset in the output stream at which the request ends.
     ends_at: u64,
 }
 
@@ -150,24 +150,24 @@ pub(crate) struct Link {
     codec: FrameCodec,
     input: BytesMut,
     output: BytesMut,
-    /// Bytes: given to the output, and gone from it.
+    /// Total bytes queued for output; `gone` counts those written to the socket.
     queued: u64,
     gone: u64,
     pending: VecDeque<Pending>,
     sequence: u32,
     arrival: u32,
     last_xid: i32,
-    /// When the last thing came in.
+    /// When data was last received.
     heard_at: Instant,
-    /// When the server was last there for sure: something came that was waited for. What is there when
-    /// nobody has looked for a while may have come long ago.
+    /// The last time the server was certainly alive, proven by data that arrived during a wait.
+    /// Data that was already buffered may have arrived long before it was read.
     alive: Moment,
     said_at: Instant,
 }
 
 impl Link {
-    /// Connects and shakes hands, and records what came of it. Not to be cancelled: what was sent and
-    /// not recorded would be a lie.
+    /// Connects, performs the handshake and records its outcome. Not cancel safe: a handshake that
+    /// was sent but not recorded would falsify the history.
     pub(crate) async fn open(
         network: &dyn Network,
         place: Place,
@@ -180,7 +180,7 @@ impl Link {
         let Ok(Ok(stream)) = connect.await else {
             return Opening::Unreachable;
         };
-        // Only slower without.
+        // A failure only costs performance.
         stream.prepare_for_client().ok();
         let (reader, writer) = stream.into_split();
         let (now, from, output) = (Instant::now(), recorder.now(), hello.frame());
@@ -245,23 +245,25 @@ impl Link {
         self.place.server
     }
 
-    /// How many requests wait for their answer.
+    /// Returns the number of requests in flight.
     pub(crate) fn pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// Since when something could have come and has not; `None` if nothing is to come.
+    /// Returns since when a response has been awaited with no data received, or `None` if no
+    /// request is in flight.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
         let oldest = self.pending.front()?;
         Some(oldest.asked.max(self.heard_at))
     }
 
-    /// When something was last sent.
+    /// Returns when the last request was queued.
     pub(crate) fn said_at(&self) -> Instant {
         self.said_at
     }
 
-    /// Puts a request on its way; it leaves while [`Link::next`] is awaited. Returns its number.
+    /// Queues a request and returns its sequence number. It is written while [`Link::next`] is
+    /// awaited.
     pub(crate) fn send(&mut self, request: Request, wire: &Wire) -> u32 {
         let op = wire.op();
         let mut body = BytesMut::new();
@@ -279,7 +281,7 @@ impl Link {
         self.send_bytes(request, xid, op.code(), &body)
     }
 
-    /// As [`Link::send`], for what is no request.
+    /// Like [`Link::send`], with a raw opcode and body that need not form a valid request.
     pub(crate) fn send_bytes(&mut self, request: Request, xid: Xid, op: i32, body: &[u8]) -> u32 {
         let before = self.output.len();
         let written = write_frame(&mut self.output, |out| {
@@ -313,7 +315,7 @@ impl Link {
         self.sequence
     }
 
-    /// Sends what waits, and returns the next thing that comes in. Cancel safe.
+    /// Writes queued output and returns the next incoming message. Cancel safe.
     ///
     /// # Errors
     ///
@@ -367,7 +369,7 @@ impl Link {
         }
     }
 
-    /// Sends all that waits without looking at what comes in, for at most so long.
+    /// Writes queued output for up to `patience`, without reading.
     pub(crate) async fn push(&mut self, patience: Duration) {
         let all = async {
             while !self.output.is_empty() {
@@ -377,7 +379,7 @@ impl Link {
                 }
             }
         };
-        // What has not left by then is recorded as such.
+        // Requests that are still unwritten are recorded as not sent when the link is dropped.
         timeout(patience, all).await.ok();
     }
 
@@ -453,7 +455,8 @@ impl Link {
         });
     }
 
-    /// Records that the connection is over, and how. One that is dropped has closed its session.
+    /// Records how the connection ended. After closing its session, a link is dropped without this
+    /// call.
     pub(crate) fn finish(self: Box<Self>, step: SessionStep) {
         self.note(self.alive, step);
     }
@@ -462,7 +465,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         for mut pending in std::mem::take(&mut self.pending) {
-            // The server cannot have the whole of it.
+            // The server cannot have received the whole request.
             if pending.ends_at > self.gone {
                 pending.operation.outcome = Outcome::NotSent;
             }

@@ -1,6 +1,6 @@
-//! What a run is going to be, drawn from its seed: each seed switches each kind of deed and of
-//! misbehaviour on or off and draws how much of it there is. Runs that all did some of everything
-//! would all be alike.
+//! Generates a workload from a seed. Each seed enables a subset of the kinds of operation and
+//! misbehaviour and draws their weights, because runs that all did some of everything would be
+//! alike.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,76 +11,77 @@ use crate::places::USERS;
 use crate::raw::{Manners, Servers};
 use crate::strangers::Misdeed;
 
-/// What a search for an order still takes in a moment, for one subtree.
+/// Keeps the linearizability search for one subtree fast.
 const OPERATIONS_PER_SUBTREE_MAX: u64 = 300;
 
-/// The numbers of clients, by what they are.
+/// Client numbers, by role.
 pub(crate) const SETTER_UP: u32 = 0;
 const FIRST_CLIENT: u32 = 1;
 const FIRST_PROBER: u32 = 50;
 const FIRST_STRANGER: u32 = 100;
 
 quorate_checker::listed! {
-    /// What happens to a session, apart from what is asked for in it.
+    /// A session-level action, as opposed to a request within the session.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Whim {
-        /// To another server.
+        /// Moves to another server.
         Move,
-        /// To another server and back at once.
+        /// Moves to another server and immediately back.
         ThereAndBack,
-        /// Away and back, at once or when the session is about to expire.
+        /// Disconnects and reconnects, immediately or when the session is about to expire.
         Resume,
         Duplicate,
         Lie,
         BreakOffHandshake,
         Close,
         Abandon,
-        /// Neither reads nor sends anything for about as long as its session lasts, as a process that
-        /// stands still, and goes on as if nothing had been.
+        /// Neither reads nor sends for about a session timeout, like a paused process, and then
+        /// continues as if nothing had happened.
         Doze,
     }
 }
 
-/// One client, as it was drawn.
+/// The generated parameters of one client.
 #[derive(Clone, Debug)]
 pub struct Habits {
     pub client: u32,
-    /// Where it goes first.
+    /// The first server to connect to.
     pub home: u64,
     pub manners: Manners,
-    /// Requests that may be under way at once.
+    /// Maximum number of requests in flight.
     pub window: usize,
-    /// Between two turns, on average.
+    /// Mean time between turns.
     pub think: Duration,
     /// How many turns in a thousand fill the window.
     pub bursts: u64,
-    /// How many turns in a thousand are a whim.
+    /// How many turns in a thousand perform a `Whim`.
     pub whims: u64,
-    /// How many reads in a thousand leave a watch.
+    /// How many reads in a thousand set a watch.
     pub watches: u64,
-    /// Whether it leaves persistent watches as well. ZooKeeper before 3.9 keeps one kind of watch for each
-    /// path and connection.
+    /// Whether the client also sets persistent watches. ZooKeeper before 3.9 keeps only one kind of
+    /// watch per path and connection.
     pub follows: bool,
 }
 
-/// A run, before it begins.
+/// The plan for a run.
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub seed: u64,
     pub servers: Servers,
-    /// How long it should be left to run before it is stopped.
+    /// How long the caller should let the workload run.
     pub duration: Duration,
     pub subtrees: u64,
-    /// Requests of clients to one subtree, at most.
+    /// Maximum number of client requests per subtree.
     pub operations_per_subtree: u64,
-    /// In the order of [`Deed::ALL`].
+    /// Weights, in the order of [`Deed::ALL`].
     pub deeds: Vec<u64>,
-    /// How many turns in a thousand are for what ZooKeeper does not have: none, unless a log will judge them.
+    /// How many turns in a thousand use extensions that ZooKeeper lacks. Must be 0 unless the
+    /// history is checked against a log.
     pub extensions: u64,
-    /// In the order of [`Whim::ALL`].
+    /// Weights, in the order of [`Whim::ALL`].
     pub whims: Vec<u64>,
     pub clients: Vec<Habits>,
-    /// Of writing on one server and reading on another, the clients' numbers.
+    /// Client numbers of the pairs that write on one server and read on another.
     pub probers: Vec<[u32; 2]>,
     pub probe_every: Duration,
     pub strangers: Vec<(u32, Misdeed)>,
@@ -88,13 +89,12 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// All of it comes from the seed.
+    /// Generates a workload deterministically from `seed`.
     #[must_use]
     pub fn draw(seed: u64, servers: &Servers) -> Self {
         let mut dice = Dice::new(seed ^ 0x776f_726b_6c6f_6164);
         let duration = dice.millis(60_000, 180_000);
-        // In one run of four there is much to do at once; the others are left with time to think, and
-        // with sessions that say nothing for long.
+        // One run in four is busy. The others have long pauses, which leave sessions idle.
         let operations = match dice.below(4) {
             0 => dice.between(3_000, 6_000),
             _ => dice.between(300, 800),
@@ -102,11 +102,11 @@ impl Workload {
         let subtrees = operations.div_ceil(250);
         let subtrees = dice.between(subtrees, subtrees.max(5));
         let count = dice.between(3, 10);
-        // Some requests come in bursts, so a turn is more than one.
+        // Because of bursts, a turn averages more than one request.
         let think = duration * u32::try_from(count * 2).unwrap_or(2)
             / u32::try_from(operations).unwrap_or(1);
         let mut deeds: Vec<u64> = Deed::ALL.iter().map(|_| weight(&mut dice, 8)).collect();
-        // Without these there is nothing to read, whatever else there is.
+        // Always enable these, or there would be nothing to read.
         for always in &mut deeds[..3] {
             *always += 1;
         }
@@ -152,7 +152,7 @@ impl Workload {
         }
     }
 
-    /// The same work, spread over another time.
+    /// Spreads the same amount of work over a different duration.
     #[must_use]
     pub fn lasting(mut self, duration: Duration) -> Self {
         let factor = duration.as_secs_f64() / self.duration.as_secs_f64().max(1.0);
@@ -188,7 +188,7 @@ impl fmt::Display for Workload {
     }
 }
 
-/// 0 for a quarter of all kinds.
+/// Draws a weight, which is 0 a quarter of the time.
 fn weight(dice: &mut Dice, max: u64) -> u64 {
     match dice.below(4) {
         0 => 0,
@@ -224,14 +224,14 @@ mod tests {
     }
 
     #[test]
-    fn one_seed_is_one_run_and_another_is_another() {
+    fn the_seed_determines_the_workload() {
         let draw = |seed| format!("{:?}", Workload::draw(seed, &servers()));
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
     }
 
     #[test]
-    fn what_is_drawn_can_be_searched_and_something_is_written_in_it() {
+    fn workloads_fit_the_search_limit_and_include_writes() {
         for seed in 0..500 {
             let drawn = Workload::draw(seed, &servers());
             assert!((3..=10).contains(&drawn.clients.len()), "{drawn}");

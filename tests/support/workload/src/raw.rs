@@ -1,9 +1,9 @@
-//! A client with one session at a time, as ZooKeeper's own libraries are one: it keeps the session
-//! alive with pings, takes it to another server when a connection is lost, sets its watches again and
-//! learns that it has expired from nobody but a server.
+//! A client with one session at a time that behaves like ZooKeeper's own libraries: it keeps the
+//! session alive with pings, resumes it on another server when the connection is lost, restores its
+//! watches, and learns of expiry only from a server.
 //!
-//! It also does what libraries do not: two connections for one session, wrong passwords, going away
-//! without a word. No wait in here is without an end.
+//! It can also do what libraries do not: open two connections for one session, send wrong
+//! passwords, and disappear without closing. Every wait for a server has a timeout.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,31 +28,31 @@ use crate::wire::to_wire;
 
 /// How long a handshake may take.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(4);
-/// How long a connection whose session has gone elsewhere is listened to.
+/// How long to keep reading a connection after its session has moved.
 const LATE: Duration = Duration::from_secs(1);
-/// How often a client that is told of faults looks whether its server is still worth waiting for.
+/// How often a client that is notified of faults checks whether to keep waiting for its server.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Where the servers are, in a fixed order.
+/// The servers' IDs and addresses, in a fixed order.
 pub type Servers = Arc<[(u64, SocketAddr)]>;
 
-/// How a client behaves whatever it asks for.
+/// Client settings that are independent of the requests.
 #[derive(Clone, Debug)]
 pub struct Manners {
-    /// Asked for; the server has the last word.
+    /// The requested timeout; the server may grant a different one.
     pub session_timeout: Duration,
     /// The longest wait for the response to a handshake.
     pub handshake_max: Duration,
-    /// `user:password`, proved on every connection.
+    /// `user:password` pairs, authenticated on every connection.
     pub credentials: Vec<String>,
-    /// Pings also while other requests go out, not only when it has nothing else to say.
+    /// Whether to ping even while sending other requests, not only when idle.
     pub always_pings: bool,
-    /// How many paths it sets watches again for in one request.
+    /// Maximum number of paths per request when restoring watches.
     pub watches_at_once: usize,
-    /// Uses the older form where a request has two.
+    /// Whether to use the older form of requests that have two.
     pub is_old: bool,
-    /// What it is told of the servers. Without it a client gives up as ZooKeeper's libraries do: after two
-    /// thirds of its session's timeout.
+    /// Information about faults at the servers. Without it, the client gives up on a silent server
+    /// after two thirds of the session timeout, as ZooKeeper's libraries do.
     pub disturbed: Option<Disturbed>,
 }
 
@@ -70,16 +70,16 @@ impl Default for Manners {
     }
 }
 
-/// What came of an attempt to connect.
+/// The outcome of a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Connected {
     Yes,
-    /// The session has ended: the next attempt asks for a new one.
+    /// The session has ended; the next attempt opens a new one.
     Expired,
     No,
 }
 
-/// What happened next.
+/// The result of waiting on the connection.
 #[expect(
     clippy::large_enum_variant,
     reason = "there is one at a time, and nobody keeps it"
@@ -88,9 +88,9 @@ pub enum Pumped {
     /// A request, with its outcome.
     Answer(Operation),
     Event,
-    /// Nothing, until the moment that was named.
+    /// The deadline passed and nothing was received.
     Due,
-    /// The connection is over.
+    /// The connection has ended.
     Ended,
 }
 
@@ -101,16 +101,16 @@ pub struct Raw {
     recorder: Recorder,
     manners: Manners,
     session: Option<Session>,
-    /// The highest zxid in any answer.
+    /// The highest zxid in any response.
     seen: i64,
     watches: Watches,
-    /// From where watches have to be set again, if the last time was not answered in full.
+    /// The zxid from which to restore watches, if the last restoration was not fully acknowledged.
     watched_since: Option<i64>,
     rearms: usize,
     pub(crate) link: Option<Box<Link>>,
     last_server: Option<u64>,
     pinged_at: Instant,
-    /// On this connection.
+    /// Whether the current connection resumed the session.
     has_resumed: bool,
 }
 
@@ -141,7 +141,7 @@ impl Raw {
         }
     }
 
-    /// Tells it another connect string. A connection it has stays.
+    /// Replaces the server list. An existing connection is kept.
     pub fn set_servers(&mut self, servers: Servers) {
         self.servers = servers;
     }
@@ -151,19 +151,19 @@ impl Raw {
         self.link.is_some()
     }
 
-    /// The server it is connected to.
+    /// Returns the server that the client is connected to.
     #[must_use]
     pub fn server(&self) -> Option<u64> {
         self.link.as_ref().map(|link| link.server())
     }
 
-    /// The session's id, and whether there is one.
+    /// Returns the session ID, if there is a session.
     #[must_use]
     pub fn session(&self) -> Option<i64> {
         self.session.map(|session| session.id.get())
     }
 
-    /// As granted; as asked for while there is none.
+    /// Returns the granted timeout, or the requested one while there is no session.
     #[must_use]
     pub fn session_timeout(&self) -> Duration {
         match self.session {
@@ -172,7 +172,7 @@ impl Raw {
         }
     }
 
-    /// How many requests wait for their answer.
+    /// Returns the number of requests in flight.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.link.as_ref().map_or(0, |link| link.pending())
@@ -182,7 +182,7 @@ impl Raw {
         self.watches.nth(index)
     }
 
-    /// Any of the servers but the one of the last connection, if there is another.
+    /// Picks a random server other than the last one used, if there is another.
     pub fn another_server(&self, dice: &mut Dice) -> u64 {
         let all = self.servers.iter().map(|(server, _)| *server);
         let others = all.filter(|server| Some(*server) != self.last_server);
@@ -212,7 +212,8 @@ impl Raw {
         }
     }
 
-    /// Connects to a server, with the session if there is one. A connection it has is dropped first.
+    /// Connects to a server, resuming the session if there is one. Drops any existing connection
+    /// first.
     pub async fn connect(&mut self, server: u64) -> Connected {
         self.leave();
         let (connected, link) = self.open(server).await;
@@ -222,7 +223,7 @@ impl Raw {
         connected
     }
 
-    /// Connects to some server, however long that takes.
+    /// Tries random servers until a connection succeeds, with no time limit.
     pub async fn find_server(&mut self, dice: &mut Dice) {
         while self.connect(self.another_server(dice)).await != Connected::Yes {
             sleep(dice.millis(50, 300)).await;
@@ -266,7 +267,7 @@ impl Raw {
         }
     }
 
-    /// First of all the client says who it is, then what it watches.
+    /// Adopts a new connection: authenticates first, then restores the watches.
     fn take_up(&mut self, link: Box<Link>) {
         self.link = Some(link);
         self.pinged_at = Instant::now();
@@ -286,7 +287,7 @@ impl Raw {
         if pieces.len() > 1 {
             self.recorder.mark("watches set again in pieces");
         }
-        // Should the connection be lost half-way, what was not set again is still of that zxid.
+        // If the connection is lost midway, the next restoration must start from the same zxid.
         self.watched_since = Some(since);
         self.rearms = pieces.len();
         for piece in pieces {
@@ -306,8 +307,8 @@ impl Raw {
         }
     }
 
-    /// Puts a request on its way, and returns its number on the connection. `None` if there is no
-    /// connection, or no such request.
+    /// Queues a request and returns its sequence number on the connection. Returns `None` if there
+    /// is no connection or the request has no wire form.
     pub fn send(&mut self, request: Request) -> Option<u32> {
         let wire = to_wire(&request, self.manners.is_old)?;
         let link = self.link.as_mut()?;
@@ -317,13 +318,14 @@ impl Raw {
         Some(link.send(request, &wire))
     }
 
-    /// As [`Raw::send`], for what changes nothing and a history has no word for.
+    /// Like [`Raw::send`], for a request that changes nothing and that the history cannot
+    /// represent.
     pub fn send_other(&mut self, name: &str, wire: &Wire) -> Option<u32> {
         let name = name.to_owned();
         Some(self.link.as_mut()?.send(Request::Other { name }, wire))
     }
 
-    /// Sends, listens and pings until something comes in, or until that moment. Cancel safe.
+    /// Sends, receives and pings until a message arrives or `until` is reached. Cancel safe.
     pub async fn pump(&mut self, until: Instant) -> Pumped {
         loop {
             let patience = self.session_timeout() * 2 / 3;
@@ -348,7 +350,7 @@ impl Raw {
             if let Some((at, is_its_fault)) = give_up
                 && now >= at
             {
-                // It may have been this client that was away.
+                // This client may have been paused, so check for buffered input first.
                 if let Ok(heard) = timeout(Duration::ZERO, link.next()).await {
                     return self.on_heard(heard);
                 }
@@ -407,20 +409,20 @@ impl Raw {
             }
         }
         if answer.outcome.error() == Some(ErrorCode::SessionExpired) {
-            // The next handshake will say so as well.
+            // The next handshake will also report the expiry.
             self.recorder.mark("session found expired by a request");
             self.leave();
         }
     }
 
-    /// Sends one request and waits for its answer, for at most so long. What else comes in
-    /// meanwhile counts, and is not returned. `None`: no answer, no connection.
+    /// Sends a request and waits up to `within` for its response. Other incoming messages are
+    /// processed but not returned. Returns `None` if there is no response or no connection.
     pub async fn call(&mut self, request: Request, within: Duration) -> Option<Outcome> {
         let sequence = self.send(request)?;
         self.answer_to(sequence, within).await
     }
 
-    /// Waits for the answer to a request, as [`Raw::call`] does.
+    /// Waits for the response to a request, as [`Raw::call`] does.
     pub async fn answer_to(&mut self, sequence: u32, within: Duration) -> Option<Outcome> {
         let until = Instant::now() + within;
         loop {
@@ -434,7 +436,7 @@ impl Raw {
         }
     }
 
-    /// Creates a znode without data that everybody may use, as [`Raw::call`] does.
+    /// Creates a znode with no data and the open ACL, and waits as [`Raw::call`] does.
     pub async fn create(
         &mut self,
         path: &str,
@@ -451,7 +453,7 @@ impl Raw {
         self.call(create, within).await
     }
 
-    /// Listens until that moment, or until the connection is over.
+    /// Processes incoming messages until `until`, or until the connection ends.
     pub async fn listen(&mut self, until: Instant) {
         while Instant::now() < until {
             if let Pumped::Due | Pumped::Ended = self.pump(until).await {
@@ -482,7 +484,7 @@ impl Raw {
         }
     }
 
-    /// Of what is no part of a [`Link`].
+    /// Records a session step that does not belong to a [`Link`].
     fn record(&self, connection: u32, server: u64, from: Moment, step: SessionStep) {
         self.recorder.session(SessionRecord {
             client: self.client,
@@ -495,7 +497,7 @@ impl Raw {
         });
     }
 
-    /// Closes the session. Without an answer it is left to expire, if it still lives.
+    /// Closes the session. If the close is not acknowledged, abandons the session.
     pub async fn close(&mut self, within: Duration) {
         let outcome = self.call(Request::CloseSession, within).await;
         if outcome.is_some_and(|outcome| outcome.is_done()) {
@@ -515,8 +517,8 @@ impl Raw {
         self.watched_since = None;
     }
 
-    /// Takes the session to another server while the connection it has still stands, then says
-    /// `late` on the old one, and listens to that for a moment.
+    /// Resumes the session on `server` while the old connection is still open, then sends `late` on
+    /// the old connection and reads from it briefly.
     pub async fn duplicate(&mut self, server: u64, late: Vec<Request>) -> Connected {
         let Some(mut old) = self.link.take() else {
             return self.connect(server).await;
@@ -529,7 +531,7 @@ impl Raw {
                 self.say_late(old, late).await;
             }
             (Connected::No, _) => {
-                // It may be taken away later, or never.
+                // The server may close the old connection later, or never.
                 self.last_server = Some(old.server());
                 self.link = Some(old);
             }
@@ -556,13 +558,13 @@ impl Raw {
                 }
                 Ok(Ok(Heard::Event(..))) => {}
                 Ok(Err(step @ SessionStep::Broken { .. })) => return old.finish(step),
-                // That it ends is to be expected.
+                // The old connection is expected to end.
                 _ => return old.finish(SessionStep::Dropped),
             }
         }
     }
 
-    /// Asks for the session with a wrong password, on a connection of its own.
+    /// Tries to resume the session with a wrong password, on a separate connection.
     pub async fn lie(&mut self, server: u64, dice: &mut Dice) {
         let (Some(session), Some(place)) = (self.session, self.place(server)) else {
             return;
@@ -584,7 +586,7 @@ impl Raw {
         }
     }
 
-    /// Sends the first part of a handshake for the session, or all of it, and goes away.
+    /// Sends part or all of a handshake for the session, then disconnects.
     pub async fn break_off_handshake(&mut self, server: u64, dice: &mut Dice) {
         let Some(place) = self.place(server) else {
             return;

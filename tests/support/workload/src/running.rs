@@ -1,4 +1,4 @@
-//! A run that has begun: who starts it, tells it when the faults are over, and has it settle.
+//! Controls a running workload: starts it, ends its faulty phase, and lets it settle.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,44 +22,44 @@ use crate::stage::{Phase, Stage};
 use crate::strangers::Stranger;
 use crate::walk::walk;
 
-/// How long the parents of everything may take to be created, faults and all.
+/// Time limit for creating the parent znodes, including any faults.
 const SET_UP_MAX: Duration = Duration::from_secs(120);
-/// How many are asked for at once.
+/// Maximum number of setup requests in flight.
 const SET_UP_WINDOW: usize = 20;
-/// How long the last request of a session may take.
+/// Timeout for a session's close request.
 const FAREWELL: Duration = Duration::from_secs(2);
-/// How often all trees are read where they change meanwhile.
+/// Maximum number of attempts to read all trees, if they change while being read.
 const WALKS_MAX: u32 = 3;
-/// A client that is told to stop does so within one handshake.
+/// Time limit for a client to stop, which takes at most one handshake.
 const STOP: Duration = Duration::from_secs(15);
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// Dropping it ends all clients where they stand; what they had asked for is then
-/// recorded as unknown.
+/// A running workload. Dropping it aborts all clients and records their requests in flight as
+/// unknown.
 pub struct Running {
     stage: Stage,
     recorder: Recorder,
     servers: Servers,
-    /// Clients that never leave a session behind, where others do.
+    /// Clients that never abandon a session. Empty if that is true of all clients.
     steady: Vec<u32>,
     network: Arc<dyn Network>,
     tasks: JoinSet<()>,
-    /// They stop by themselves, with the probe they are at.
+    /// Probers stop on their own after their current probe.
     probers: JoinSet<()>,
     reports: mpsc::UnboundedReceiver<Result<(), String>>,
     clients: usize,
     dice: Dice,
 }
 
-/// The machine's own sockets, for any client.
+/// Returns the real network, for any client.
 #[must_use]
 pub fn real_network(_client: u32) -> Arc<dyn Network> {
     Arc::new(SystemNetwork)
 }
 
 impl Workload {
-    /// Starts it, on the runtime this is called in. `network_of_client` says which network each
-    /// client is in, by its number.
+    /// Starts the workload on the current runtime. `network_of_client` maps a client number to that
+    /// client's network.
     pub fn start(
         &self,
         network_of_client: impl Fn(u32) -> Arc<dyn Network>,
@@ -152,33 +152,33 @@ impl Workload {
 }
 
 impl Running {
-    /// Waits until clients have begun to work, for at most so long.
+    /// Waits up to `within` for the clients to start working. Returns false on timeout.
     pub async fn begun(&self, within: Duration) -> bool {
         let begun = self.stage.passed(Phase::SetUp);
         timeout(within, begun).await.is_ok()
     }
 
-    /// From now on nothing new is asked for, nobody misbehaves, and sessions are only kept. To be
-    /// called when nothing is in the way of anybody any more, or before that.
+    /// Stops new requests and misbehaviour; clients only keep their sessions alive. Call this when
+    /// all faults are healed, or earlier.
     pub fn stop_faulty_phase(&self) {
         self.stage.advance(Phase::Calm);
     }
 
-    /// From now on these are all servers whose trees there are to be read.
+    /// Sets the servers whose trees are read at the end.
     pub fn set_servers(&mut self, servers: Servers) {
         self.servers = servers;
     }
 
-    /// To be called when nothing is in the way of anybody any more: every client has to get a write
-    /// done within that time, then abandoned sessions are given the time to expire, and every server's
-    /// tree is read. Sessions are kept until [`Running::finish`].
+    /// Requires every client to complete a write in `within`, waits for abandoned sessions to
+    /// expire, and reads every server's tree. Call this after all faults are healed. Sessions are
+    /// kept until [`Running::finish`].
     ///
     /// # Errors
     ///
     /// What did not get done; the recorder has it among its complaints as well.
     pub async fn settle(&mut self, within: Duration) -> Result<(), String> {
         self.stage.advance(Phase::Settle(within));
-        // Beyond their own patience they may be in the middle of a handshake.
+        // A client may be in the middle of a handshake when its own deadline passes.
         let deadline = Instant::now() + within + STOP;
         let mut failed = Vec::new();
         for _ in 0..self.clients {
@@ -190,12 +190,12 @@ impl Running {
                 }
             }
         }
-        // A write of theirs that came after the trees were read would be missed in them.
+        // Wait for the probers, or their writes could be missing from the final trees.
         let probers = join(&mut self.probers, &self.recorder);
         if timeout_at(deadline, probers).await.is_err() {
             failed.push("a probe has not come to its end".to_owned());
         }
-        // What the wait is for cannot be had without progress.
+        // Abandoned sessions cannot expire unless the ensemble makes progress.
         if failed.is_empty() {
             sleep(self.until_abandoned_are_gone()).await;
             failed.extend(self.read_trees(within).await);
@@ -209,7 +209,8 @@ impl Running {
         }
     }
 
-    /// One and a half of the longest timeout of an abandoned session, from when it was abandoned.
+    /// Returns the time left until 1.5 times the longest timeout of a session that may have been
+    /// abandoned has passed since the last abandonment.
     fn until_abandoned_are_gone(&self) -> Duration {
         let now = self.recorder.now();
         let (mut longest_ms, mut last) = (0, None);
@@ -239,11 +240,11 @@ impl Running {
             session_timeout: Duration::from_secs(10),
             ..Manners::default()
         };
-        // Before anything is read: to open a session is a write.
+        // Open all sessions before reading any tree, because opening a session is a write.
         let mut walkers = Vec::new();
         for (server, _) in &*self.servers {
             let (network, servers) = (Arc::clone(&self.network), Servers::clone(&self.servers));
-            // Reading all there is tells nothing about how it was meanwhile.
+            // These reads say nothing about the run itself, so they stay out of the history.
             let nowhere = Recorder::new();
             let mut raw = Raw::new(SETTER_UP, network, servers, nowhere, manners.clone());
             while raw.connect(*server).await != Connected::Yes && Instant::now() < deadline {
@@ -252,7 +253,8 @@ impl Running {
             walkers.push((*server, raw));
         }
         let mut walked = Vec::new();
-        // A new leader gives sessions more time, so one may end only now. Servers that differ go on doing so.
+        // A new leader extends sessions, so one may expire during the walk. Retrying hides no real
+        // divergence, because that persists.
         for _ in 0..WALKS_MAX {
             walked.clear();
             for (server, raw) in &mut walkers {
@@ -284,8 +286,7 @@ impl Running {
         failed
     }
 
-    /// Stops all clients; what is still open is recorded as unknown. Their sessions are left as they
-    /// are.
+    /// Stops all clients and records requests in flight as unknown. Sessions are not closed.
     pub async fn finish(mut self) {
         self.stage.advance(Phase::Over);
         let all = async {
@@ -310,7 +311,7 @@ impl fmt::Debug for Running {
     }
 }
 
-/// Waits until all have ended.
+/// Waits for all tasks, and records a complaint for each that failed.
 async fn join(tasks: &mut JoinSet<()>, recorder: &Recorder) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended {
@@ -319,7 +320,7 @@ async fn join(tasks: &mut JoinSet<()>, recorder: &Recorder) {
     }
 }
 
-/// Creates the parents of everything, then lets the others begin.
+/// Creates the parent znodes, then lets the other clients start.
 async fn set_up(mut raw: Raw, mut left: Vec<Request>, mut dice: Dice, shared: Shared) {
     let deadline = Instant::now() + SET_UP_MAX;
     while !left.is_empty() && Instant::now() < deadline && shared.stage.phase() == Phase::SetUp {
@@ -327,7 +328,7 @@ async fn set_up(mut raw: Raw, mut left: Vec<Request>, mut dice: Dice, shared: Sh
             let server = raw.another_server(&mut dice);
             raw.connect(server).await;
         }
-        // Their order is kept: parents come first.
+        // Requests are applied in order, and parents come first.
         for request in left.iter().take(SET_UP_WINDOW) {
             raw.send(request.clone());
         }
@@ -353,7 +354,7 @@ async fn set_up(mut raw: Raw, mut left: Vec<Request>, mut dice: Dice, shared: Sh
     raw.close(FAREWELL).await;
 }
 
-/// Whether a znode was created, by this attempt or by one that was not answered.
+/// Returns true if the znode was created, by this attempt or by an earlier unanswered one.
 fn is_there(outcome: &Outcome) -> bool {
     outcome.is_done() || outcome.error() == Some(ErrorCode::NodeExists)
 }

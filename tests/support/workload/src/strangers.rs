@@ -1,8 +1,9 @@
-//! Clients that misbehave. They must not disturb the others, which is judged by the others'
-//! histories; what these do is not recorded, but for sessions that they leave with ephemerals.
+//! Misbehaving clients. They must not disturb other clients, which the other clients' histories
+//! verify. Their own operations are not recorded, except for the sessions that they abandon with
+//! ephemerals.
 //!
-//! All that they do is bounded, in bytes and in time: it is the servers' bounds that are tried, not
-//! the machine's.
+//! All misbehaviour is bounded in bytes and time, so that it tests the servers' limits and not the
+//! machine's.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::raw::{Connected, Manners, Pumped, Raw, Servers};
 use crate::recorder::Recorder;
 use crate::stage::{Phase, Stage};
 
-/// Between two misdeeds.
+/// Mean pause between two acts of misbehaviour.
 const REST: Duration = Duration::from_secs(8);
 const PATIENCE: Duration = Duration::from_secs(3);
 const FLOOD: u64 = 600;
@@ -30,22 +31,22 @@ const UNREAD: u64 = 300;
 const DESERTERS: u64 = 12;
 
 quorate_checker::listed! {
-    /// Some way to misbehave.
+    /// A kind of misbehaviour.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum Misdeed {
-        /// Many requests at once.
+        /// Pipelines many requests.
         Flood,
-        /// Asks, and never reads the answers.
+        /// Sends requests and never reads the responses.
         NeverRead,
-        /// A handshake and a request, byte by byte.
+        /// Sends a handshake byte by byte.
         Dawdle,
-        /// Lengths that no frame may have, with and without what they announce.
+        /// Sends invalid or extreme frame lengths, with and without a body.
         Oversize,
-        /// Bytes that are no handshake.
+        /// Sends random bytes instead of a handshake.
         Garble,
-        /// Operations that do not exist, or not there, or do not decode.
+        /// Sends requests that are unknown, invalid in their context, or undecodable.
         Invalid,
-        /// Sessions by the dozen, each left with an ephemeral.
+        /// Opens up to a dozen sessions and abandons each with an ephemeral.
         Desert,
     }
 }
@@ -92,7 +93,7 @@ impl Stranger {
         Raw::new(self.client, network, servers, recorder, manners)
     }
 
-    /// A session that nothing is recorded of.
+    /// Opens a session that is not recorded.
     async fn open(&self, server: u64) -> Option<Raw> {
         let mut raw = self.raw(Recorder::new(), Duration::from_secs(4));
         (raw.connect(server).await == Connected::Yes).then_some(raw)
@@ -103,7 +104,7 @@ impl Stranger {
         connect.await.ok()?.ok()
     }
 
-    /// Waits until all is answered, and notes whether anything was.
+    /// Waits for all responses, and records `mark` if any arrived.
     async fn drain(&self, raw: &mut Raw, mark: &str) {
         let until = Instant::now() + PATIENCE;
         let mut is_answered = false;
@@ -130,7 +131,7 @@ impl Stranger {
                 }),
                 1 => Wire::Ping,
                 2 => Wire::GetChildren2(watched("/zookeeper", true)),
-                // Refused, through the log.
+                // This delete is rejected, but only after going through the log.
                 _ => Wire::Delete(delete("/strangers/nothing")),
             };
             raw.send_other("", &wire);
@@ -205,7 +206,7 @@ impl Stranger {
     async fn garble(&mut self, address: SocketAddr) {
         let length = self.dice.between(1, 400);
         let mut bytes: Vec<u8> = match self.dice.permille(500) {
-            // A frame, but what is in it makes no sense.
+            // A valid frame length before the random bytes.
             true => i32::try_from(length).unwrap_or(1).to_be_bytes().to_vec(),
             false => Vec::new(),
         };
@@ -245,7 +246,7 @@ impl Stranger {
         }
         let unknown = [0, -10, 20, 23, 99, 1_000, i32::MAX];
         let unknown = unknown.map(|op| (op, op, &b"\xff\xff\xff\xf0"[..]));
-        // Known, and it does not decode.
+        // Known opcodes with undecodable bodies.
         let known = [1, 5, 14, 22, 105];
         let known = known.map(|op| (op, 2_000 + op, &b"\x7f\xff\xff\xff12"[..]));
         for (op, xid, body) in unknown.into_iter().chain(known) {
@@ -260,7 +261,7 @@ impl Stranger {
         }
     }
 
-    /// These sessions are recorded: they have to end, and their ephemerals with them.
+    /// Abandons sessions. These are recorded, because they must expire and lose their ephemerals.
     async fn desert(&mut self, server: u64) {
         let timeout = self.dice.millis(2_000, 4_000);
         let mut raw = self.raw(self.recorder.clone(), timeout);
@@ -269,7 +270,7 @@ impl Stranger {
                 return;
             }
             let path = format!("{DESERTED}/e{:x}", raw.session().unwrap_or_default());
-            // Sometimes nobody knows whether it was done.
+            // Sometimes give up early, so that the outcome of the create is unknown.
             let patience = match self.dice.permille(300) {
                 true => Duration::from_millis(1),
                 false => PATIENCE,
