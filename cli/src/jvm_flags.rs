@@ -1,14 +1,15 @@
-//! Settings for ZooKeeper that people give to its JVM: `-Dzookeeper.snapCount=10000` in `SERVER_JVMFLAGS`.
+//! ZooKeeper settings passed as JVM flags, such as `-Dzookeeper.snapCount=10000` in
+//! `SERVER_JVMFLAGS`.
 
 use std::path::Path;
 use std::{env, fs};
 
 use quorate_server::config::{Override, encoding};
 
-/// Has `zkServer.sh` set a property, whatever it holds.
+/// Any non-empty value of this variable makes `zkServer.sh` disable `datadir.autocreate`.
 pub(crate) const NO_NEW_FOLDERS: &str = "ZOO_DATADIR_AUTOCREATE_DISABLE";
 
-/// In the order in which ZooKeeper's scripts join them.
+/// The variables that hold JVM flags, in the order in which ZooKeeper's scripts concatenate them.
 const VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
 /// Variables from which a JVM, or the scripts of Kafka and HBase, pass flags to ZooKeeper. They are not read, because
@@ -42,7 +43,8 @@ const OTHERS: [&str; 9] = [
     "znode.container.maxPerMinute",
 ];
 
-/// The properties among the flags. What is for the JVM itself, such as `-Xmx1g`, has no meaning here.
+/// Returns the ZooKeeper properties among the JVM flags. Flags for the JVM itself, such as
+/// `-Xmx1g`, are ignored.
 pub(crate) fn overrides() -> Vec<Override> {
     let mut overrides = Vec::new();
     for variable in VARIABLES {
@@ -50,7 +52,7 @@ pub(crate) fn overrides() -> Vec<Override> {
             if is_setting(&key) {
                 let name = format!("{variable}: -D{key}");
                 overrides.push(Override {
-                    // They are few, and the process has them to its end.
+                    // Leaking is fine: there are few keys, and they are needed until exit.
                     key: key.leak(),
                     value,
                     name,
@@ -121,7 +123,7 @@ pub(crate) fn unread(zoo_cfg: &Path, overrides: &[Override]) -> Vec<String> {
         .collect()
 }
 
-/// What a variable with flags of a JVM sets by `-DKEY=VALUE`.
+/// Returns the `-DKEY=VALUE` properties in an environment variable that holds JVM flags.
 pub(crate) fn properties(variable: &str) -> Vec<(String, String)> {
     let flags = env::var(variable).unwrap_or_default();
     let set = |flag: &str| {

@@ -1,10 +1,12 @@
-//! Log lines: where they go and which of them.
+//! Log output and filtering.
 //!
-//! A thread of its own writes them: whoever reads standard error may stop doing so (a full pipe, a
-//! stopped collector), and the server must go on. Lines that find no room are left out and counted.
+//! A dedicated thread writes the log, because the server must keep running if the reader of
+//! standard error stalls (a full pipe, a stopped collector). Lines that do not fit in the queue are
+//! dropped and counted.
 //!
-//! To standard error, so that standard output stays free, or to a file, for where no journal keeps them. What
-//! is logged follows, strongest first: `--log-level`, `QUORATE_LOG_LEVEL`, `RUST_LOG`, `info`.
+//! Logs go to standard error, which keeps standard output free, or to a file on systems without a
+//! journal. The filter comes from, in order of precedence: `--log-level`, `QUORATE_LOG_LEVEL`,
+//! `RUST_LOG`, and the default of `info`.
 
 pub(crate) mod etcd;
 mod file;
@@ -36,14 +38,14 @@ pub(crate) const FILTER_LIBRARIES: &str = "openraft=error,quorate_recipes=error"
 pub(crate) const FORMAT_VARIABLE: &str = "QUORATE_LOG_FORMAT";
 pub(crate) const FILE_VARIABLE: &str = "QUORATE_LOG_FILE";
 
-/// Lines that may wait to be written: about a megabyte.
+/// The capacity of the queue in lines, which amounts to about a megabyte.
 const WAITING_MAX: usize = 4096;
-/// How long the end of the process waits for what is still to be written.
+/// How long the process waits at exit for queued lines to be written.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Extra time for the write that is in progress when [`PATIENCE`] runs out.
 const LAST_WRITE: Duration = Duration::from_millis(250);
 
-/// The way to the thread that writes, for signals.
+/// The writer thread's queue, used to request a reopen on SIGHUP.
 static LINES: OnceLock<SyncSender<Entry>> = OnceLock::new();
 
 #[derive(clap::Args)]
@@ -107,8 +109,8 @@ pub(crate) fn filter(options: &Options) -> Result<EnvFilter, Failure> {
     })
 }
 
-/// To be called once: a process has one place for its log lines. They are all written, if somebody
-/// reads them, before the result is dropped.
+/// Installs the global logger; call it only once per process. Dropping the result flushes the
+/// queued lines, provided that the output is being read.
 pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
     let filter = filter(options)?;
     let (queue, waiting) = sync_channel(WAITING_MAX);
@@ -140,7 +142,7 @@ pub(crate) fn start(options: &Options) -> Result<Flush, Failure> {
     };
     match started {
         Ok(()) => {
-            // It is called once.
+            // Cannot fail: the logger is installed only once.
             let _ = LINES.set(queue);
             Ok(flush)
         }
@@ -163,10 +165,10 @@ impl<'a> FormatFields<'a> for PrintableFields {
     }
 }
 
-/// Opens the log file again: a program that rotates logs has renamed it, and then sends SIGHUP.
+/// Reopens the log file. Log rotation tools rename the file and then send SIGHUP.
 pub(crate) fn reopen() {
     if let Some(lines) = LINES.get() {
-        // Where nobody takes lines, a file would not help.
+        // A full queue means that the output is blocked, and reopening would not help.
         let _ = lines.try_send(Entry::Reopen);
     }
 }
@@ -220,7 +222,7 @@ fn spawn_writer(
     })
 }
 
-/// Puts lines on their way to [`write_all`].
+/// Queues lines for [`write_all`].
 struct Sink {
     queue: SyncSender<Entry>,
     left_out: Arc<AtomicU64>,
@@ -235,7 +237,7 @@ impl<'a> MakeWriter<'a> for Sink {
 }
 
 impl Write for &Sink {
-    /// Called once a line.
+    /// Called once per log line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         // JSON leaves DEL and the C1 controls as they are. Tabs and escape sequences here are the format's own.
         let text = String::from_utf8_lossy(line);
@@ -251,16 +253,17 @@ impl Write for &Sink {
     }
 }
 
-/// Where lines go.
+/// The destinations of log lines.
 struct Output {
     file: Option<LogFile>,
-    /// The last line did not get into the file.
+    /// Whether the last write to the file failed.
     is_failing: bool,
     style: Style,
 }
 
 impl Output {
-    /// What the file does not take (its disk is full, its folder gone) goes to standard error.
+    /// Writes a line. Falls back to standard error if the file cannot be written, for example
+    /// because its disk is full or its directory was removed.
     fn write(&mut self, line: &[u8]) {
         let mut to_stderr = self.style.to_stderr || self.file.is_none() && !self.style.to_stdout;
         // A failure to write to a standard stream cannot be reported anywhere.

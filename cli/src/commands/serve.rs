@@ -1,4 +1,4 @@
-//! `quorate serve`: one server, until it is told to stop.
+//! `quorate serve`: runs one server until it is stopped.
 
 mod settings;
 mod signals;
@@ -39,12 +39,12 @@ pub(crate) fn run(given: &Serve) -> Result<Exit, Failure> {
     run_server(given, loaded, prints_link)
 }
 
-/// As [`run`], with a configuration that was loaded in another way. Log lines have a place already.
+/// Like [`run`], but with an already loaded configuration. Logging must already be set up.
 pub(super) fn run_with(
     given: &Serve,
     loaded: (FullConfig, Vec<ConfigWarning>),
 ) -> Result<Exit, Failure> {
-    // A container's terminal is recorded as its log.
+    // Do not print the login link: a container's terminal output is recorded as its log.
     run_server(given, loaded, false)
 }
 
@@ -53,9 +53,10 @@ fn run_server(
     (full, warnings): (FullConfig, Vec<ConfigWarning>),
     prints_link: bool,
 ) -> Result<Exit, Failure> {
-    // `zkServer.sh` gets here without it, because the processes that it starts would inherit the setting.
+    // `zkServer.sh` does not call this earlier, because the processes that it starts would inherit
+    // the setting.
     allocator::begin_small();
-    // The first line of a log: what the others are to be read by.
+    // Log the version first, because it is needed to interpret the rest of the log.
     let commit = build::commit().unwrap_or("unknown");
     tracing::info!(version = build::VERSION, commit, "quorate is starting");
     if let Some(warning) = profile::warning() {
@@ -73,8 +74,8 @@ fn run_server(
             never = allocator::grow() => match never {},
         }
     });
-    // A start that was stopped may be reading a long log, or wait for others. It ends with the process: in a
-    // runtime that has ended, its timers would panic.
+    // An interrupted startup may still be reading a long log or waiting for peers. Leak the runtime
+    // so that it ends with the process: its timers would panic in a runtime that has shut down.
     std::mem::forget(runtime);
     supervisor::flush();
     ended
@@ -91,7 +92,7 @@ fn runtime(thread_count: usize) -> std::io::Result<tokio::runtime::Runtime> {
     builder.on_thread_park(allocator::on_idle).build()
 }
 
-/// How many threads serve.
+/// Returns the number of worker threads.
 fn threads(given: &Serve, is_ensemble: bool) -> usize {
     let processors = || std::thread::available_parallelism().map_or(1, usize::from);
     given
@@ -99,9 +100,10 @@ fn threads(given: &Serve, is_ensemble: bool) -> usize {
         .map_or_else(|| threads_for(processors(), is_ensemble), usize::from)
 }
 
-/// Half the processors: the other half is for the log's own threads and the kernel's network, and a request
-/// that wakes fewer threads on its way is answered sooner. A server on its own has two where it can: while one
-/// applies writes the other takes the next ones in, which is half as many writes again.
+/// Returns the default number of worker threads: half the processors. The other half is left for
+/// the log's threads and the kernel's network stack, and a request that wakes fewer threads has
+/// lower latency. A standalone server gets at least two if possible: one applies writes while the
+/// other receives the next ones, which raises write throughput by half.
 fn threads_for(processors: usize, is_ensemble: bool) -> usize {
     let at_least = if is_ensemble { 1 } else { 2 };
     processors.div_ceil(2).max(at_least.min(processors))
@@ -110,7 +112,8 @@ fn threads_for(processors: usize, is_ensemble: bool) -> usize {
 /// Runs the server until a signal or a failure.
 async fn serve(full: FullConfig, given: &Serve, prints_link: bool) -> Result<Exit, Failure> {
     let config = full.config.clone();
-    // Before the server is there: a signal during recovery must not kill it half-way.
+    // Install the handlers first, so that a signal cannot kill the process halfway through
+    // recovery.
     let mut stop = Signals::new(given.stop_with_stdin)?.surviving_hangups()?;
     let patience =
         Duration::from_millis(u64::from(config.tick_ms) * u64::from(config.init_limit_ticks));
@@ -203,7 +206,8 @@ async fn report_ready_on_stdin(
     std::future::pending().await
 }
 
-/// Starts a server: that reads all that is on disk without a pause, and signals are to be heard meanwhile.
+/// Runs a server's startup on a blocking thread. Startup reads all data from disk without yielding,
+/// and signals must be handled meanwhile.
 fn on_its_own_thread<T: Send + 'static>(
     start: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
@@ -211,16 +215,16 @@ fn on_its_own_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(move || runtime.block_on(start))
 }
 
-/// Why a server that runs well is to run no longer.
+/// The reason for stopping a healthy server.
 enum End {
     Signal,
-    /// It is no longer a member, and runs as `quorate etcd`.
+    /// The server was removed from the cluster while running as `quorate etcd`.
     Removed,
-    /// Its data are to make room for those of another.
+    /// The server's data is to be replaced with another server's.
     GivesWay,
 }
 
-/// Waits for the end of a server.
+/// Supervises a running server until it has to stop.
 async fn attend(
     (server, etcd): (&Server, &EtcdPort),
     stop: &mut Signals,
@@ -237,15 +241,16 @@ async fn attend(
                     tracing::info!("serving clients on the etcd port only");
                 }
                 if is_etcd {
-                    // etcd's launchers wait for these words.
+                    // Programs that launch etcd wait for this exact message.
                     tracing::info!("ready to serve client requests");
                 }
                 supervisor::ready("serving clients");
                 is_ready = true;
             }
             never = supervisor::watch(server) => match never {},
-            // A disk may fail at the first vote, and whoever has no disk never finds the others. Whatever
-            // can be closed in order is in doubt then; what was acknowledged is on disk.
+            // Watch for this even before the server is ready: the disk may fail at the first vote,
+            // and the server would then never join its peers. An orderly shutdown is not reliable
+            // after a storage failure, but all acknowledged writes are already on disk.
             failure = server.failed() => return Err(Failure::new(Exit::Storage, failure)),
             signal = stop.next_but_for_hangups(|| reload(server)) => {
                 match is_ready {
@@ -266,7 +271,7 @@ async fn attend(
     }
 }
 
-/// Reads again what can be read again while a server runs.
+/// Reloads the certificates and keys of a running server.
 fn reload(server: &Server) {
     match server.reload_certificates() {
         Ok(true) => {
@@ -281,7 +286,8 @@ fn reload(server: &Server) {
     }
 }
 
-/// Resolves when clients are served. That may take long, and whoever waits for it should know.
+/// Resolves once clients are served. Logs a warning and notifies the supervisor if that takes
+/// longer than `patience`.
 async fn ready(server: &Server, etcd: &EtcdPort, patience: Duration, is_etcd: bool) {
     let mut serves = std::pin::pin!(async {
         server.ready().await;
@@ -301,7 +307,7 @@ async fn ready(server: &Server, etcd: &EtcdPort, patience: Duration, is_etcd: bo
     }
 }
 
-/// Stops in order, or at once on another signal.
+/// Shuts down gracefully, or immediately on another signal.
 async fn end(server: Server, stop: &mut Signals) -> Result<Exit, Failure> {
     supervisor::stopping();
     tokio::select! {
@@ -317,7 +323,7 @@ async fn end(server: Server, stop: &mut Signals) -> Result<Exit, Failure> {
 pub(super) fn refuse_to_start(error: StartError) -> Failure {
     let exit = match &error {
         StartError::Bind { .. } | StartError::BindPeers { .. } => Exit::Bind,
-        // They name files that cannot be used.
+        // The configuration names files that cannot be used.
         StartError::Tls(_) | StartError::Audit(_) => Exit::Usage,
         StartError::FirstStart(_)
         | StartError::Storage(_)
@@ -334,7 +340,7 @@ mod tests {
     use super::threads_for;
 
     #[test]
-    fn half_the_processors_serve_and_two_of_them_where_nobody_else_needs_them() {
+    fn threads_default_to_half_the_processors_and_at_least_two_when_standalone() {
         let alone = [1, 2, 3, 4, 7, 64].map(|processors| threads_for(processors, false));
         assert_eq!(alone, [1, 2, 2, 2, 4, 32]);
         let member = [1, 2, 3, 4, 7, 64].map(|processors| threads_for(processors, true));

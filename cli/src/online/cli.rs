@@ -1,4 +1,4 @@
-//! What a command works with: a session, a way to print, somebody to ask.
+//! The context of a client command: its session, output and confirmation prompts.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::sync::Arc;
@@ -25,14 +25,15 @@ pub(super) struct Shared {
     colored: Colored,
 }
 
-/// Cheap to clone: clones share the session.
+/// The context of a client command. Cheap to clone; clones share the session.
 #[derive(Clone)]
 pub(crate) struct Cli {
     pub(crate) options: Arc<Options>,
     pub(crate) output: Output,
-    /// Questions are answered with yes.
+    /// Whether prompts are confirmed automatically (`--yes`).
     pub(crate) yes: bool,
-    /// The session outlives the command: what is ephemeral stays until the shell ends.
+    /// Whether the session outlives the command, so that ephemeral znodes last until the shell
+    /// exits.
     pub(crate) in_shell: bool,
     client: Arc<OnceCell<Client>>,
     pub(crate) ending: Arc<Ending>,
@@ -45,7 +46,7 @@ pub(super) fn output(matches: &ArgMatches) -> Result<Output, Failure> {
 }
 
 impl Cli {
-    /// `matches` are those of a command that has [`Shared`].
+    /// `matches` must come from a command that includes [`Shared`].
     pub(crate) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
         let shared = Shared::from_arg_matches(matches).or_fail(Exit::Usage)?;
         Ok(Self {
@@ -58,10 +59,10 @@ impl Cli {
         })
     }
 
-    /// The session, which begins when it is first asked for.
+    /// Returns the client, connecting on first use.
     pub(crate) async fn client(&self) -> Result<&Client, Failure> {
         let adjust = |builder: ClientBuilder| match self.in_shell {
-            // Who is asked for the next command goes on after a long sleep of the machine.
+            // An interactive shell must keep working after the machine has been suspended.
             true => builder.on_expiry(OnExpiry::NewSession),
             false => builder,
         };
@@ -74,7 +75,7 @@ impl Cli {
         self.client.get()
     }
 
-    /// For commands that share a session of their own.
+    /// Returns the context for a shell, whose commands share a new session.
     pub(super) fn for_shell(&self) -> Self {
         Self {
             in_shell: true,
@@ -87,7 +88,7 @@ impl Cli {
         }
     }
 
-    /// The same servers, and a new session.
+    /// Returns a context for the same servers with a new session.
     pub(super) fn again(&self) -> Self {
         Self {
             client: Arc::default(),
@@ -95,7 +96,7 @@ impl Cli {
         }
     }
 
-    /// A session with other servers.
+    /// Returns a context for other servers, with a new session.
     pub(super) fn at(&self, server: &str) -> Result<Self, Failure> {
         Ok(Self {
             options: Arc::new(self.options.of_others(server)?),
@@ -103,7 +104,7 @@ impl Cli {
         })
     }
 
-    /// With what a line of the shell says for itself.
+    /// Returns a context with the options of one shell command applied.
     pub(super) fn with(&self, wanted: &Wanted) -> Self {
         Self {
             output: Output {
@@ -115,15 +116,16 @@ impl Cli {
         }
     }
 
-    /// Ends the session, if there is one, so that nothing of it stays until its timeout.
+    /// Closes the session, if there is one, so that it does not linger until its timeout.
     pub(super) async fn close(&self) {
         if let Some(client) = self.client.get() {
             self.ending.close(client.clone()).await;
         }
     }
 
-    /// Asks before what cannot be undone: `question` is a whole one, such as "Delete 14 znodes below /app?".
-    /// Fails if the answer is no, or if nobody can answer and `--yes` was not given.
+    /// Prompts before an irreversible action. `question` is a full sentence, such as "Delete 14
+    /// znodes below /app?". Fails if the user declines, or if there is no terminal and `--yes` was
+    /// not given.
     pub(crate) fn confirm(&self, question: &str) -> Result<(), Failure> {
         if self.yes {
             return Ok(());

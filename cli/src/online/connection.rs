@@ -1,4 +1,5 @@
-//! Where the servers are, and who asks: from arguments, then the environment, then a named context.
+//! Server addresses and credentials, taken from arguments, then the environment, then a named
+//! context.
 
 mod credentials;
 mod kerberos;
@@ -16,10 +17,10 @@ use super::failure;
 use crate::shared::admin_port::Login;
 use crate::{Exit, Failure, OrFail as _};
 
-/// Of `--auth`, for a user of etcd's API.
+/// The `--auth` scheme for a user of the etcd API.
 pub(super) const ETCD_SCHEME: &str = "etcd";
 const SERVER_DEFAULT: &str = "127.0.0.1:2181";
-/// No server can send more at once.
+/// The largest reply that the protocol can frame.
 const REPLY_BYTES_MAX: usize = i32::MAX as usize;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -89,26 +90,27 @@ impl Login for Options {
     }
 }
 
-/// Where the servers are, and who asks.
+/// The server addresses, credentials and TLS settings for a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     /// A connect string.
     pub(crate) server: String,
     pub(crate) timeout: Duration,
-    /// Schemes and proofs.
+    /// Authentication schemes, each with its credentials.
     pub(crate) auth: Vec<(String, String)>,
-    /// Who logs in by SASL.
+    /// The SASL login, if any.
     login: Option<SaslLogin>,
     pub(crate) tls: Option<TlsOptions>,
-    /// What flags and variables say, whichever servers are meant.
+    /// The settings from flags and variables alone, which apply to any ensemble.
     given: Context,
     /// The settings in effect, from which another process can make the same options.
     pub(super) context: Context,
 }
 
 impl Options {
-    /// Flags count most, then a context that one of them names, then variables, then the current context. Credentials of
-    /// a context are for its own servers: where others are named, it does not count, unless a flag names it as well.
+    /// Resolves the options. The order of precedence is flags, a context named by a flag,
+    /// variables, and the current context. A context's credentials are only for its own servers: if
+    /// other servers are specified, the context is ignored unless a flag also names it.
     pub(super) fn read(matches: &ArgMatches) -> Result<Self, Failure> {
         let given = Context::from_arg_matches(matches);
         let mut given = given.or_fail(Exit::Usage)?;
@@ -158,7 +160,7 @@ impl Options {
         self.given.timeout
     }
 
-    /// The same for other members of the same ensemble.
+    /// Returns these options for other members of the same ensemble.
     pub(crate) fn at_members(&self, server: &str) -> Self {
         Self {
             server: server.to_owned(),
@@ -166,13 +168,13 @@ impl Options {
         }
     }
 
-    /// As a context has it, whatever flags say.
+    /// Returns the options of a named context, ignoring flags and variables.
     pub(super) fn of_context(name: &str) -> Result<Self, Failure> {
         Self::new(contexts::named(name)?, Context::default())
     }
 
-    /// For another ensemble: that of a context, or of a connect string. Credentials that this one has from a context stay
-    /// behind.
+    /// Returns options for another ensemble, given by a context name or a connect string.
+    /// Credentials that came from this ensemble's context are not carried over.
     pub(crate) fn of_others(&self, server: &str) -> Result<Self, Failure> {
         let context = match server.contains([':', '/', ',']) {
             true => Context {
@@ -184,7 +186,7 @@ impl Options {
         Self::new(context, self.given.clone())
     }
 
-    /// A session of its own; `adjust` may ask for another timeout, say.
+    /// Opens a new session. `adjust` can change the builder, for example to set another timeout.
     pub(crate) async fn connect(
         &self,
         adjust: impl FnOnce(ClientBuilder) -> ClientBuilder,
@@ -200,7 +202,7 @@ impl Options {
         let mut builder = Client::builder(&self.server)
             .connect_timeout(self.timeout)
             .end_on_refusal(true)
-            // Who asks for a list of a million names wants it.
+            // Do not limit replies: a user who lists a million children wants all of them.
             .reply_bytes_max(REPLY_BYTES_MAX);
         for (scheme, proof) in self.auth.iter().filter(|(scheme, _)| scheme != ETCD_SCHEME) {
             builder = builder.authenticate(scheme, proof);

@@ -1,7 +1,8 @@
-//! The commands that are clients of servers that run: Quorate's or Apache ZooKeeper's.
+//! The commands that act as clients of running Quorate or Apache ZooKeeper servers.
 //!
-//! Each command has its arguments and a function that is given a [`Cli`] and these. It prints what was asked for by
-//! [`Cli::output`], and returns how the process ends. The shell runs the same functions, on one session.
+//! Each command consists of its arguments and a function that takes them and a [`Cli`]. The
+//! function prints its results through [`Cli::output`] and returns the exit status. The shell runs
+//! the same functions on one shared session.
 
 mod browse;
 mod cli;
@@ -45,7 +46,8 @@ pub(crate) use self::signals::die_if_interrupted;
 pub(crate) use self::verbs::Verb;
 use crate::{Exit, Failure};
 
-/// Moves flags that stand before the verb behind it, as other tools take them there, too: `--server zk1:2181 ls /`.
+/// Moves shared flags from before the subcommand to after it, so that `--server zk1:2181 ls /`
+/// works as in other tools.
 pub(crate) fn flags_behind_the_verb(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let shared = Shared::augment_args(Command::new(""));
     let mut verb = 1;
@@ -71,22 +73,23 @@ pub(crate) fn flags_behind_the_verb(mut arguments: Vec<OsString>) -> Vec<OsStrin
     arguments
 }
 
-/// With the arguments that say where the servers are. Only once the command is looked at: a server that starts would make the arguments of forty others.
+/// Adds the connection arguments to a command. This is deferred until the command is used;
+/// otherwise a starting server would build the arguments of forty other commands.
 pub(crate) fn with_connection(command: Command) -> Command {
     command.defer(|command| with_shared::<Shared>(crate::help::flow(command)))
 }
 
-/// A command with arguments that others have as well. They may stand behind a verb of its own, too, as in
+/// Adds the shared arguments `T` to a command. They can also follow one of its subcommands, as in
 /// `quorate acl get /a -o json`.
 fn with_shared<T: Args>(command: Command) -> Command {
     let has_verbs = command.has_subcommands();
     let shared = T::augment_args(Command::new(""));
     let shared = shared.get_arguments().cloned();
-    // In the order of this command.
+    // Reset the display order, so that the help lists them in this command's order.
     command.args(shared.map(|argument| argument.display_order(None).global(has_verbs)))
 }
 
-/// Runs one of these commands; `matches` are its own.
+/// Runs a client command. `matches` are that command's arguments.
 pub(crate) fn run(verb: Verb, matches: &ArgMatches) -> Result<Exit, Failure> {
     with_session(matches, async |cli| verb.run(cli).await)
 }
@@ -104,12 +107,12 @@ pub(crate) fn run_perf(given: &Perf, matches: &ArgMatches) -> Result<Exit, Failu
     with_session(matches, async |cli| perf::run(cli, given).await)
 }
 
-/// Runs what asks servers, and ends its session.
+/// Runs a client command on a new runtime, and then closes its session.
 fn with_session<T, E: From<Failure>>(
     matches: &ArgMatches,
     work: impl AsyncFnOnce(&Cli) -> Result<T, E>,
 ) -> Result<T, E> {
-    // The session lives on another thread: somebody who thinks about a question must not lose it.
+    // The session runs on a worker thread, so that it stays alive while a prompt blocks this one.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -121,18 +124,20 @@ fn with_session<T, E: From<Failure>>(
         cli.close().await;
         done
     });
-    // Not for what still reads standard input.
+    // Do not wait for a task that is still reading standard input.
     runtime.shutdown_background();
     done
 }
 
-/// Whether servers are named by arguments, the environment or a context, so that the default does not count.
+/// Returns true if arguments, the environment or a context specify servers. The default address
+/// does not count.
 fn names_servers(matches: &ArgMatches) -> Result<bool, Failure> {
     let is_given = |name| matches.value_source(name).is_some();
     Ok(is_given("server") || is_given("context") || contexts::current()?.server.is_some())
 }
 
-/// A time such as `30s`. More than a century counts as one: no clock has room for all that can be typed.
+/// Parses a duration such as `30s`. The result is capped at a century, so that it cannot overflow a
+/// clock.
 fn parse_time(text: &str) -> Result<std::time::Duration, humantime::DurationError> {
     const CENTURY: std::time::Duration = std::time::Duration::from_secs(100 * 366 * 24 * 60 * 60);
     humantime::parse_duration(text).map(|time| time.min(CENTURY))
@@ -143,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_may_stand_before_the_verb() {
+    fn shared_flags_may_precede_the_subcommand() {
         #[rustfmt::skip]
         let cases = [
             ("quorate ls /", "quorate ls /"),

@@ -1,7 +1,8 @@
-//! The arguments and variables of a server.
+//! The command-line arguments and environment variables of a server.
 //!
-//! The server's configuration declares every flag that has a `zoo.cfg` key, and parses flags, variables and the file
-//! alike, so their values are strings here. No secret is taken from an argument: other users of the machine can read it.
+//! The server's configuration declares every flag that has a `zoo.cfg` key, and parses flags,
+//! variables and the file alike, so their values are strings here. Secrets are never taken from
+//! arguments, which other users of the machine can read.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -28,7 +29,7 @@ pub(crate) struct Serve {
     /// ZooKeeper configuration file; flags and environment variables override it
     #[arg(id = "ZOO_CFG")]
     pub(in super::super) zoo_cfg: Option<PathBuf>,
-    // Between `quorate dev` and its servers.
+    // Internal: `quorate dev` passes this to the servers that it starts.
     #[arg(long, hide = true)]
     pub(super) stop_with_stdin: bool,
     #[command(flatten)]
@@ -55,7 +56,7 @@ pub(crate) struct Serve {
 /// The values of the flags that have a `zoo.cfg` key.
 struct Settings(ArgMatches);
 
-/// Returns those flags with their help texts, grouped by heading.
+/// Returns the flags that have a `zoo.cfg` key, with their help texts, grouped by heading.
 fn flags() -> Vec<(Flag, String)> {
     let mut flags: Vec<_> = Flag::all().collect();
     flags.sort_by_key(|(flag, _)| {
@@ -162,7 +163,8 @@ fn after_help() -> String {
     text
 }
 
-/// What the command line and the environment say. clap has let flags win already.
+/// Returns the overrides from the command line and the environment. clap has already given flags
+/// precedence over variables.
 pub(in super::super) fn overrides(given: &Serve) -> Result<Vec<Override>, Failure> {
     let mut overrides = jvm_flags::overrides();
     for (flag, _) in flags() {
@@ -171,14 +173,14 @@ pub(in super::super) fn overrides(given: &Serve) -> Result<Vec<Override>, Failur
     Ok(overrides)
 }
 
-/// Server lines in one value, with spaces between them, or commas as other images have them.
+/// Splits a list of server lines at whitespace, or at commas as used by other container images.
 pub(in super::super) fn server_lines(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.split(|c: char| c.is_whitespace() || c == ',');
     lines.filter(|line| !line.is_empty())
 }
 
 fn first_line(path: &Path) -> std::io::Result<String> {
-    /// A user's name and 28 letters; a longer file is another one.
+    /// Ample for a user name and a 28-character digest. A longer file is the wrong file.
     const BYTES_MAX: u64 = 4096;
     let mut bytes = Vec::new();
     File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;

@@ -1,4 +1,4 @@
-//! What ends a server or has it read its files again.
+//! The signals that stop a server or make it reload its files.
 
 use std::io::IsTerminal;
 
@@ -7,16 +7,16 @@ use tokio::sync::oneshot;
 
 use crate::{Failure, logging, supervisor};
 
-/// What ends the process in order: SIGTERM and SIGINT (Ctrl-C), and the end of standard input, where that
-/// counts as one.
+/// The events that trigger a graceful shutdown: SIGTERM, SIGINT (Ctrl-C) and, optionally, the end
+/// of standard input.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// Where it does not end the process.
+    /// Set if SIGHUP is handled instead of terminating the process.
     hangup: Option<Signal>,
-    /// Standard input was a terminal at the start.
+    /// Whether standard input was a terminal at startup.
     on_terminal: bool,
-    /// Until it has been told of.
+    /// Fires at the end of standard input. `None` if that is not watched or was already reported.
     input_ended: Option<oneshot::Receiver<()>>,
 }
 
@@ -31,7 +31,7 @@ impl Signals {
         })
     }
 
-    /// SIGHUP has many servers read their files again, and ends none of them.
+    /// Handles SIGHUP as a reload request, as many servers do, instead of terminating.
     pub(super) fn surviving_hangups(self) -> Result<Self, Failure> {
         Ok(Self {
             hangup: Some(listen(SignalKind::hangup())?),
@@ -45,7 +45,8 @@ impl Signals {
             .await
     }
 
-    /// As [`Signals::next`], with `on_hangup` called for each that does not end the process.
+    /// Like [`Signals::next`], but calls `on_hangup` for each SIGHUP that does not stop the
+    /// process.
     pub(super) async fn next_but_for_hangups(&mut self, on_hangup: impl Fn()) -> &'static str {
         loop {
             tokio::select! {
@@ -53,7 +54,7 @@ impl Signals {
                 _ = self.interrupt.recv() => return "SIGINT",
                 () = told(&mut self.input_ended) => return "end of standard input",
                 () = hung_up(&mut self.hangup) => {
-                    // Whoever closes the window wants an end of what runs in it.
+                    // Closing the terminal window should stop the server that runs in it.
                     if self.on_terminal && !std::io::stdin().is_terminal() {
                         return "SIGHUP (terminal closed)";
                     }
@@ -80,21 +81,21 @@ async fn hung_up(hangup: &mut Option<Signal>) {
     }
 }
 
-/// Reads standard input to its end, on a thread that nobody waits for.
+/// Reads standard input to its end on a detached thread.
 fn watch_stdin() -> Result<oneshot::Receiver<()>, Failure> {
     let (ended, receiver) = oneshot::channel();
     std::thread::Builder::new()
         .name("stdin".to_owned())
         .spawn(move || {
             let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
-            // Nobody listens any more once the server has stopped.
+            // The receiver is gone if the server has already stopped.
             let _ = ended.send(());
         })
         .map_err(|error| failure!(Other: "cannot start a thread: {error}"))?;
     Ok(receiver)
 }
 
-/// Once.
+/// Resolves when standard input ends. Later calls never resolve.
 async fn told(ended: &mut Option<oneshot::Receiver<()>>) {
     match ended {
         Some(receiver) => {

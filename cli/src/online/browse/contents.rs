@@ -1,4 +1,4 @@
-//! The data of a subtree, and the ACLs if they are wanted, in the order of the paths and with many reads under way.
+//! Reads the data, and optionally the ACLs, of a subtree in path order, with pipelined requests.
 
 use std::collections::VecDeque;
 
@@ -9,9 +9,9 @@ use super::walk::{Walk, Znode};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
-/// Znodes whose data are under way.
+/// The maximum number of znodes with reads in flight.
 const UNDER_WAY: usize = 512;
-/// Their bytes: their stats have said how many there are.
+/// The limit on data bytes in flight, computed from the znodes' stats.
 const BYTES_UNDER_WAY: u64 = 8 << 20;
 
 /// A znode with its data.
@@ -19,7 +19,7 @@ const BYTES_UNDER_WAY: u64 = 8 << 20;
 pub(in crate::online) struct Content {
     pub(in crate::online) znode: Znode,
     pub(in crate::online) data: Bytes,
-    /// Empty unless ACLs are wanted.
+    /// Empty unless ACLs were requested.
     pub(in crate::online) acl: Vec<AclEntry>,
 }
 
@@ -29,7 +29,7 @@ struct Reading {
     acl: Option<Sent<(Vec<AclEntry>, Stat)>>,
 }
 
-/// See the module.
+/// A stream of the znodes of a subtree with their contents, in path order.
 pub(in crate::online) struct Contents {
     client: Client,
     walk: Walk,
@@ -71,8 +71,8 @@ impl Contents {
         Ok(self)
     }
 
-    /// The next znode; `None` after the last. Of one that may not be read there is the stat alone.
-    /// Fails as [`Walk::next`] does.
+    /// Returns the next znode, or `None` after the last. A znode without read permission has only
+    /// its stat. Fails as [`Walk::next`] does.
     pub(in crate::online) async fn next(&mut self) -> Result<Option<Content>, Error> {
         loop {
             while !self.has_walked
@@ -112,7 +112,8 @@ impl Contents {
     }
 }
 
-/// `None` if it has vanished. Reads that a rate limit has rejected are repeated with `retrying`.
+/// Waits for a znode's reads. Returns `None` if the znode was deleted. Reads that a rate limit has
+/// rejected are repeated with `retrying`.
 async fn finish(reading: Reading, retrying: Option<&Client>) -> Result<Option<Content>, Error> {
     let mut content = Content {
         znode: reading.znode,
@@ -121,7 +122,7 @@ async fn finish(reading: Reading, retrying: Option<&Client>) -> Result<Option<Co
     };
     let path = &*content.znode.path;
     let retrying = |error: &Error| retrying.filter(|_| error.is(Reason::Throttled));
-    // Both, in their order.
+    // Await both responses in request order, even if the first is an error.
     let (mut data, mut acl) = (Ok(()), Ok(()));
     if let Some(sent) = reading.data {
         let mut read = sent.await;

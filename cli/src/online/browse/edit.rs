@@ -12,7 +12,7 @@ use super::{apart, words};
 use crate::online::verb::*;
 use crate::shared::lines::readable;
 
-/// An editor that ends sooner has left the work to another process.
+/// An editor that exits faster than this has probably handed the file to another process.
 const TOO_SOON: Duration = Duration::from_millis(500);
 
 /// Edit a znode's data in a text editor
@@ -104,8 +104,8 @@ pub(crate) async fn run(cli: &Cli, given: &Edit) -> Result<(), Failure> {
     }
 }
 
-/// The text on its way through the editor, in a folder that only its owner can read: editors leave copies beside
-/// a file.
+/// The temporary file for the editor. Its directory is readable only by the owner, because editors
+/// leave copies next to the file.
 struct Draft {
     folder: tempfile::TempDir,
     file: PathBuf,
@@ -124,13 +124,13 @@ impl Draft {
         Ok(Self { folder, file })
     }
 
-    /// The text after the editor has ended.
+    /// Runs the editor and returns the edited text.
     async fn edit(&self, before: &str) -> Result<String, Failure> {
         let set = |name| env::var(name).ok().filter(|value| !value.trim().is_empty());
         let editor = set("VISUAL")
             .or_else(|| set("EDITOR"))
             .unwrap_or_else(|| "vi".to_owned());
-        // A shell knows which words the editor's own options are.
+        // The variable may include options, so let a shell split it into words.
         let mut program = Program::new("sh");
         program
             .arg("-c")
@@ -140,7 +140,8 @@ impl Draft {
         let started = Instant::now();
         let failed =
             |what: &dyn std::fmt::Display| failure!(Other: "editor {}: {what}", escaped(&editor));
-        // What ends an editor's command does not end us: Ctrl-C is for the editor while it runs.
+        // While the editor runs, Ctrl-C is meant for the editor and must not terminate this
+        // process.
         let mut interrupts =
             tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())
                 .map_err(|error| failed(&error))?;
@@ -175,7 +176,7 @@ impl Draft {
         Ok(after)
     }
 
-    /// Leaves the text where it can be found.
+    /// Saves the edited text and returns a failure that gives its location.
     fn keep(&self, exit: Exit, what: &str) -> Failure {
         let kept = keep_file(self.folder.path(), &self.file);
         let where_it_is = match kept {
@@ -186,7 +187,8 @@ impl Draft {
     }
 }
 
-/// Moves it out of the folder that goes with the command, for its owner alone.
+/// Copies `file` out of the temporary directory, which is deleted on exit. Only the owner can read
+/// the copy.
 fn keep_file(folder: &Path, file: &Path) -> std::io::Result<PathBuf> {
     let text = fs::read(file)?;
     let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -199,7 +201,7 @@ fn keep_file(folder: &Path, file: &Path) -> std::io::Result<PathBuf> {
     Ok(path)
 }
 
-/// The znode's name as far as any file may have it, with an ending by which editors know the format.
+/// Returns the znode's name as a safe file name, with an extension that tells editors the format.
 fn file_name(path: &str, format: Option<Format>) -> String {
     let plain = |letter: char| match letter {
         letter if letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-') => letter,
@@ -232,7 +234,8 @@ impl Format {
         }
     }
 
-    /// By the end of the name, or as what it begins like; only if it is valid as it is.
+    /// Guesses the format from the name's extension or the text's first character. Returns it only
+    /// if `text` is valid in that format.
     fn guess(path: &str, text: &str) -> Option<Self> {
         let by_name = name(path)
             .rsplit_once('.')

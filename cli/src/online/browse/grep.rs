@@ -48,11 +48,11 @@ pub(crate) struct Grep {
     text: bool,
 }
 
-/// A line that was looked for.
+/// A matching line, or a matching znode with `--count` or `--files-with-matches`.
 #[derive(Debug, Serialize)]
 struct Found {
     path: String,
-    /// From 1; of a count it is how many there are.
+    /// The line number, starting at 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,10 +116,10 @@ impl<'a> Search<'a> {
         Ok(Self { given, regex })
     }
 
-    /// The lines, with their numbers.
+    /// Returns the selected lines with their line numbers.
     fn found<'b>(&self, content: &'b Content) -> Vec<(u64, &'b [u8])> {
         let data = &content.data[..];
-        // No line follows the last newline.
+        // A trailing newline does not start another line.
         let data = data.strip_suffix(b"\n").unwrap_or(data);
         if content.data.is_empty() {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! `quorate members`: who belongs to the ensemble, and changes of that while it runs.
+//! `quorate members`: lists and changes the membership of a running ensemble.
 
 use super::member::{self, Member};
 use super::survey::survey;
@@ -64,9 +64,9 @@ enum Verb {
 struct Line {
     id: u64,
     role: &'static str,
-    /// Where the other servers reach it.
+    /// The address for peer connections.
     peers: String,
-    /// Where clients do.
+    /// The address for client connections.
     clients: Option<String>,
     /// The whole line, for `members add` or a `zoo.cfg`.
     line: String,
@@ -128,7 +128,7 @@ impl Known {
     }
 }
 
-/// What is to become of the members.
+/// A requested membership change.
 #[derive(Default)]
 struct Change {
     join: Vec<String>,
@@ -216,8 +216,9 @@ fn list(ids: &[u64]) -> String {
     }
 }
 
-/// What the ensemble can bear without the votes of these. Only as far as the others answer; nobody is kept waiting where
-/// the answer to the question is yes.
+/// Describes the ensemble's fault tolerance once the servers in `without` no longer vote. Returns
+/// an empty string if the survey fails. With `--yes` there is no prompt, so the survey is skipped
+/// to avoid the delay.
 async fn loss(cli: &Cli, known: &Known, without: &[u64]) -> String {
     if cli.yes {
         return String::new();
@@ -263,7 +264,7 @@ async fn loss(cli: &Cli, known: &Known, without: &[u64]) -> String {
     }
 }
 
-/// The same line with another role.
+/// Returns the member's `server.N` line with its role replaced.
 fn with_role(member: &Member, is_observer: bool) -> String {
     let role = match is_observer {
         true => "observer",
@@ -286,7 +287,7 @@ fn with_role(member: &Member, is_observer: bool) -> String {
     )
 }
 
-/// What the refusals of a change mean, and the way out.
+/// Converts a rejected change into an error that gives the cause and the remedy.
 fn explained(error: Error, joining: &[String]) -> Failure {
     let failure = match error.reason() {
         Some(Reason::ReconfigDisabled) => {
@@ -328,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_role_changes_and_all_else_stays() {
+    fn with_role_changes_only_the_role() {
         #[rustfmt::skip]
         let cases = [
             ("server.4=zk4:2888:3888:observer;0.0.0.0:2181", "server.4=zk4:2888:3888:participant;0.0.0.0:2181"),

@@ -1,4 +1,4 @@
-//! `quorate check perf`: what this disk, this network and this ensemble can do.
+//! `quorate check perf`: measures the performance of the disk, the network and the ensemble.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -16,15 +16,15 @@ use crate::online::verb::*;
 const SYNCS: usize = 200;
 const SYNC_BYTES: usize = 4096;
 const SYNCS_LIMIT: Duration = Duration::from_secs(5);
-/// To each server.
+/// The number of reads sent to each server.
 const READS: usize = 100;
-/// Requests under way at a time.
+/// The number of concurrent requests in the load test.
 const WORKERS: usize = 8;
 const DATA_BYTES: usize = 100;
 const DURATION_MAX: Duration = Duration::from_secs(60);
 const CLEAN_UP_LIMIT: Duration = Duration::from_secs(5);
 
-/// What is good enough: 99 of 100 are done in so many milliseconds. The help has them, too.
+/// The recommended p99 latency limits, in milliseconds. The help text repeats them.
 const SYNC_P99_MS: f64 = 10.0;
 const ROUND_TRIP_P99_MS: f64 = 10.0;
 const WRITE_P99_MS: f64 = 50.0;
@@ -69,7 +69,7 @@ struct Line {
     p50_ms: f64,
     p99_ms: f64,
     per_second: Option<f64>,
-    /// The most that `p99_ms` should be.
+    /// The recommended limit for `p99_ms`.
     expected_ms: f64,
     /// `good` or `slow`.
     verdict: &'static str,
@@ -173,7 +173,7 @@ fn advise(line: &Line) {
     }
 }
 
-/// Syncs as a server's log does: of a file that has its size already.
+/// Measures syncs to a preallocated file, which is how a server writes its log.
 async fn disk(dir: &Path) -> Result<Line, Failure> {
     let (folder, shown) = (dir.to_owned(), dir.display().to_string());
     let measured = tokio::task::spawn_blocking(move || syncs(&folder))
@@ -197,7 +197,7 @@ fn syncs(dir: &Path) -> io::Result<Vec<Duration>> {
         .create_new(true)
         .mode(0o600)
         .open(&path)?;
-    // It lives on without its name, and no longer than this process.
+    // The unlinked file stays usable, and is freed when this process exits.
     std::fs::remove_file(&path)?;
     file.write_all_at(&vec![0; SYNC_BYTES * SYNCS], 0)?;
     file.sync_all()?;
@@ -215,7 +215,7 @@ fn syncs(dir: &Path) -> io::Result<Vec<Duration>> {
     Ok(took)
 }
 
-/// Small reads from each server that answers, one after the other.
+/// Measures small reads against each serving server, sequentially.
 async fn round_trips(cli: &Cli, survey: &Survey) -> Vec<Line> {
     let mut lines = Vec::new();
     for server in &survey.servers {
@@ -243,7 +243,7 @@ async fn reads(cli: &Cli, address: &str) -> Result<Vec<Duration>, Failure> {
         .at_members(address)
         .connect(|builder| builder)
         .await?;
-    // The first one finds cold caches.
+    // Warm up the caches with an unmeasured read.
     client.exists("/").await?;
     let mut took = Vec::with_capacity(READS);
     for _ in 0..READS {
@@ -255,14 +255,15 @@ async fn reads(cli: &Cli, address: &str) -> Result<Vec<Duration>, Failure> {
     Ok(took)
 }
 
-/// What the workers have measured.
+/// The latencies that the workers have measured.
 #[derive(Default)]
 struct Took {
     writes: Vec<Duration>,
     reads: Vec<Duration>,
 }
 
-/// On a session of its own, which ends with it, and takes all but the empty container along.
+/// Runs the load test on a dedicated session, whose end removes everything except the empty
+/// container.
 async fn load(cli: &Cli, below: &str, duration: Duration) -> Result<Vec<Line>, Failure> {
     let client = cli.options.connect(|builder| builder).await?;
     let session = client.session().map_or(0, quorate_client::SessionId::get);
@@ -296,7 +297,8 @@ async fn load(cli: &Cli, below: &str, duration: Duration) -> Result<Vec<Line>, F
 }
 
 async fn work(client: &Client, parent: &str, duration: Duration) -> Result<Took, Failure> {
-    // Servers remove a container that is empty again, and between two rounds of the load it is.
+    // Keep one child in the container. Servers delete a container that becomes empty, as it would
+    // between iterations.
     client
         .create(&format!("{parent}/in-use"), b"")
         .ephemeral()
@@ -333,7 +335,7 @@ async fn work(client: &Client, parent: &str, duration: Duration) -> Result<Took,
 async fn clean_up(client: &Client, parent: &str) -> Result<(), Error> {
     let (children, _) = client.children(parent).await?;
     let children = children.iter().map(|child| format!("{parent}/{child}"));
-    // As soon as it is empty, a server may have removed it.
+    // A server may already have deleted the container once it was empty.
     for path in children.chain([parent.to_owned()]) {
         match client.delete(&path).await {
             Err(error) if !error.is(Reason::NoNode) => return Err(error),

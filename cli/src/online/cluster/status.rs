@@ -10,7 +10,7 @@ use super::words::Said;
 use crate::online::verb::*;
 use crate::shared::lines::Hex;
 
-/// `srvr` is always allowed, the others if the whitelist has them.
+/// The four-letter words to send. `srvr` is always allowed; the others must be in the whitelist.
 pub(super) const WORDS: &[&str] = &["srvr", "conf", "hash", "mntr"];
 
 /// Show each server's role, replication lag and data consistency
@@ -41,7 +41,7 @@ struct Line {
     address: String,
     /// `leader`, `follower`, `observer`, `standalone`, `read-only`, `not serving`, `down`, `unknown`.
     role: String,
-    /// Quorate's term.
+    /// The Raft term on Quorate, or the epoch of the zxid on ZooKeeper.
     epoch: Option<i64>,
     zxid: Option<Hex>,
     lag: Option<i64>,
@@ -58,7 +58,7 @@ struct Line {
     zone: Option<String>,
     leader_priority: Option<u8>,
     sync_ms: Option<f64>,
-    /// By the ID of each voter that responds to this server.
+    /// The round-trip time to each voter that responds to this server, by server ID.
     round_trips_ms: BTreeMap<u64, f64>,
 }
 
@@ -76,7 +76,7 @@ columns!(Line: |it|
     "RTT" => cell(&round_trips(&it.round_trips_ms)),
     "NOTE" => it.note.as_deref().unwrap_or_default());
 
-/// `2:0.3 3:71.0 ms`.
+/// Formats round-trip times, such as `2:0.3 3:71.0 ms`.
 fn round_trips(by_server: &BTreeMap<u64, f64>) -> Option<String> {
     let each = by_server.iter().map(|(id, ms)| format!("{id}:{ms:.1} "));
     (!by_server.is_empty()).then(|| each.collect::<String>() + "ms")
@@ -101,7 +101,8 @@ pub(crate) async fn run(cli: &Cli) -> Result<Exit, Failure> {
     })
 }
 
-/// Members may be missing from the table where it is unknown which server is which.
+/// Warns if members are missing from the table, which happens when servers cannot be matched to
+/// members.
 fn tell_of_members(survey: &Survey) {
     let (members, asked) = (survey.members.len(), survey.servers.len());
     if members > asked {
@@ -120,8 +121,8 @@ pub(super) fn leader_zxid(survey: &Survey) -> Option<i64> {
     leader.zxid()
 }
 
-/// How many changes `zxid` is behind the leader's. ZooKeeper begins each epoch at 0, and a follower shows it only with its
-/// first change.
+/// Returns how many changes `zxid` is behind the leader's. ZooKeeper restarts the counter at 0 in
+/// each epoch, and a follower reports a new epoch only after its first change in it.
 pub(super) fn lag(leader: i64, zxid: i64, is_quorate: bool) -> i64 {
     let behind = match is_quorate || leader >> 32 == zxid >> 32 {
         true => leader.saturating_sub(zxid),
@@ -218,7 +219,7 @@ mod tests {
     use super::lag;
 
     #[test]
-    fn a_follower_that_has_yet_to_see_a_new_epoch_is_as_far_behind_as_that_has_changes() {
+    fn lag_of_a_follower_in_an_older_epoch_counts_the_new_epochs_changes() {
         assert_eq!(lag(0x2_0000_0005, 0x2_0000_0003, false), 2);
         assert_eq!(lag(0x2_0000_0000, 0x1_0000_0009, false), 0);
         assert_eq!(lag(0x2_0000_0003, 0, false), 3);

@@ -15,11 +15,11 @@ use super::usage;
 use crate::online::verb::*;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Between the two looks that a single round takes, as rates need two.
+/// The interval between the first two samples. Rates need two samples, even with `--once`.
 const ONE_ROUND: Duration = Duration::from_secs(1);
-/// Who does not answer sooner is shown as down, and asked again.
+/// A server that does not respond within this time is shown as down until the next sample.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Busiest clients, and most watched paths.
+/// How many of the busiest clients and most watched paths are listed.
 const LISTED: usize = 15;
 const DOWN: &str = "down";
 const WORDS: &[&str] = &["srvr", "conf", "mntr", "cons", "wchp"];
@@ -76,9 +76,9 @@ struct Load {
     servers: Vec<ServerLine>,
     clients: Vec<ClientLine>,
     watched_paths: Vec<PathLine>,
-    /// Words that the servers' whitelist lacks.
+    /// The four-letter words that are missing from the servers' whitelist.
     words_not_allowed: Vec<&'static str>,
-    /// With `--admin`.
+    /// Present only with `--admin`.
     #[serde(skip_serializing_if = "Option::is_none")]
     usage: Option<Usage>,
 }
@@ -99,7 +99,7 @@ columns!(ClientLine: |it|
 
 columns!(PathLine: |it| "PATH" => it.path, "WATCHES" => it.watches);
 
-/// What all servers had counted at one moment.
+/// One sample of the counters of all servers.
 struct Look {
     at: Instant,
     survey: Survey,
@@ -110,7 +110,7 @@ struct Look {
 }
 
 impl Look {
-    /// After so many others.
+    /// Takes a sample. `looks` is the number of samples taken before this one.
     async fn take(cli: &Cli, looks: u64) -> Result<Self, Failure> {
         let limit = PATIENCE.min(cli.options.timeout);
         let survey = survey_within(cli, WORDS, limit).await?;
@@ -120,14 +120,14 @@ impl Look {
                 continue;
             };
             if let Some(mut received) = said.number("Received") {
-                // ZooKeeper counts these questions, too.
+                // ZooKeeper counts our own four-letter words as requests, so subtract them.
                 if !said.is_quorate() {
                     received = received.saturating_sub(looks * WORDS.len() as u64);
                 }
                 servers.insert(server.address.clone(), received + said.etcd_traffic().calls);
             }
             let there = connections::connections(said.text("cons").unwrap_or_default());
-            // The others have asked for words, as this command does.
+            // Connections without a session only send four-letter words, as this command does.
             let there = there
                 .into_iter()
                 .filter(|connection| connection.session.is_some());
@@ -146,10 +146,10 @@ impl Look {
         })
     }
 
-    /// The load between an earlier look and this one.
+    /// Computes the load between an earlier sample and this one.
     fn since(&self, before: &Self) -> Load {
         let seconds = self.at.duration_since(before.at).as_secs_f64().max(0.001);
-        // A server that has started again counts from 0.
+        // Saturate, because a restarted server counts from 0 again.
         let per_second = |now: u64, before: u64| {
             (now.saturating_sub(before) as f64 / seconds * 10.0).round() / 10.0
         };
@@ -198,7 +198,7 @@ impl Look {
             line.connections += 1;
             line.latency_ms = line.latency_ms.max(connection.latency_mean_ms);
             line.latency_max_ms = line.latency_max_ms.max(connection.latency_max_ms);
-            // What a new connection has asked, it has asked since.
+            // All requests of a new connection were sent since the previous sample.
             let key = (server.clone(), connection.client.clone());
             let before = before.clients.get(&key).copied().unwrap_or(0);
             let more = per_second(connection.received, before);
@@ -258,7 +258,7 @@ impl Load {
         Ok((self, String::new()))
     }
 
-    /// For people: the busiest first, and no more than they can take in.
+    /// Formats the load as tables, limited to the busiest clients and paths.
     fn text(mut self, output: &Output) -> String {
         self.clients.truncate(LISTED);
         self.watched_paths.truncate(LISTED);
@@ -305,7 +305,7 @@ async fn once(cli: &Cli, admin: Option<&Path>) -> Result<(), Failure> {
     match cli.output.format {
         Format::Json | Format::Yaml => cli.output.value(&load)?,
         Format::Table => print::text(&load.text(&cli.output))?,
-        // One table is what they can hold.
+        // These formats can hold only one table.
         Format::Csv | Format::Raw => cli.output.rows(&load.servers)?,
     }
     Ok(())
@@ -349,7 +349,7 @@ async fn live(cli: &Cli, admin: Option<&Path>) -> Result<(), Failure> {
     tokio::select! {
         ended = rounds => ended,
         () = screen.until_quit() => Ok(()),
-        // Also who is told to end gives the terminal back.
+        // Also restore the terminal on a termination signal.
         _ = cli.ending.told() => Ok(()),
     }
 }

@@ -1,6 +1,6 @@
-//! Who asks: what `--auth` says, and the files that it names.
+//! Parses credentials from `--auth` and the files that it names.
 //!
-//! No error repeats what stands there: it may be a password.
+//! Errors never quote the input, because it may contain a password.
 //!
 //! A server accepts any `digest` credentials, so a stray space would only show later as a missing permission. Lines of a
 //! file are therefore trimmed, and whitespace at the edge of a user name or password that remains causes a warning.
@@ -17,13 +17,13 @@ use super::kerberos;
 use crate::online::contexts;
 use crate::{Exit, Failure};
 
-/// The section of a JAAS file that is for clients, where no other is named.
+/// The default client section of a JAAS file.
 const SECTION: &str = "Client";
 
-/// What a client proves.
+/// The credentials that a client presents.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Credentials {
-    /// Schemes and proofs.
+    /// Authentication schemes, each with its credentials.
     pub(super) identities: Vec<(String, String)>,
     pub(super) login: Option<SaslLogin>,
 }
@@ -100,7 +100,8 @@ impl Credentials {
         }
     }
 
-    /// Lines like the flag's value, or the file in which Java's clients have their login.
+    /// Adds the credentials from a file: either lines in the format of `--auth`, or a Java client's
+    /// JAAS file.
     fn add_file(&mut self, named: &str) -> Result<(), Failure> {
         let whole = contexts::expanded(Path::new(named));
         let (path, section) = match named.rsplit_once('#') {
@@ -160,7 +161,7 @@ fn has_stray_blank(text: &str) -> bool {
             .any(|part| part != trimmed(part))
 }
 
-/// Who logs in by a section of a JAAS file.
+/// Returns the SASL login from the `wanted` section of a JAAS file.
 fn login_of(path: &Path, sections: Vec<Section>, wanted: &str) -> Result<SaslLogin, Failure> {
     let names: Vec<String> = sections.iter().map(|found| found.name.clone()).collect();
     let found = sections.into_iter().find(|found| found.name == wanted);
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_stands_where_other_proofs_stand_and_there_is_one() {
+    fn auth_accepts_one_sasl_login_alongside_other_credentials() {
         let found = of(&["digest:bob:x:y", "sasl:alice:her: password"]).expect("both are good");
         let digest = ("digest".to_owned(), "bob:x:y".to_owned());
         assert_eq!(found.identities, [digest]);
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn kerberos_takes_known_options_only() {
+    fn kerberos_accepts_only_known_options() {
         let login = KerberosLogin::from_keytab("/k")
             .principal("a@R")
             .service("zk");
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn the_login_of_javas_clients_is_taken_from_their_file() {
+    fn login_is_read_from_a_jaas_file() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("jaas.conf");
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";

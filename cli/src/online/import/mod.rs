@@ -1,5 +1,5 @@
-//! `quorate import`: lines of `quorate export --format jsonl` become a tree again, in a new data directory
-//! or in an ensemble that runs.
+//! `quorate import`: loads the output of `quorate export --format jsonl` into a new data directory
+//! or a running ensemble.
 
 mod directory;
 mod ensemble;
@@ -85,7 +85,7 @@ pub(crate) struct Import {
     budget: Budget,
 }
 
-/// `matches` say where the servers are.
+/// Runs the import. `matches` holds the connection options.
 pub(crate) fn run(given: &Import, matches: &ArgMatches) -> Result<(), Failure> {
     let Some(path) = &given.file else {
         if given.stop_etcd.is_none() && !given.leave_etcd_running {
@@ -100,7 +100,8 @@ pub(crate) fn run(given: &Import, matches: &ArgMatches) -> Result<(), Failure> {
     };
     let named = |error: &dyn std::fmt::Display| failure!(Usage: "{}: {error}", path.display());
     let goes_to_ensemble = goes_to_ensemble(given, matches)?;
-    // Before anything is written. A pipe can be read only once, so its truncation shows at its end.
+    // Detect truncation before anything is written. A pipe can be read only once, so its truncation
+    // is detected only at its end.
     if goes_to_ensemble && path.is_file() {
         let file = BufReader::new(File::open(path).map_err(|error| named(&error))?);
         Reader::new(file)
@@ -122,7 +123,7 @@ pub(crate) fn run(given: &Import, matches: &ArgMatches) -> Result<(), Failure> {
     })
 }
 
-/// Whether the lines go to servers that run: where no directory is named.
+/// Returns true if the target is a running ensemble, which is the case when no directory is given.
 fn goes_to_ensemble(given: &Import, matches: &ArgMatches) -> Result<bool, Failure> {
     if given.dir.is_none() {
         return match names_servers(matches)? {
@@ -144,7 +145,8 @@ fn goes_to_ensemble(given: &Import, matches: &ArgMatches) -> Result<bool, Failur
     }
 }
 
-/// A path whose parents the lines do not have: that of the top, or one below it if the top has no line.
+/// Returns a path whose ancestors are missing from the export: `top` itself, or a path below it if
+/// `top` has no line.
 fn missing_upto(top: &str, has_line: bool) -> String {
     match has_line {
         true => top.to_owned(),
@@ -152,7 +154,7 @@ fn missing_upto(top: &str, has_line: bool) -> String {
     }
 }
 
-/// Why nothing, or not everything, was imported.
+/// The reason for a failed or partial import.
 enum ImportError {
     Line(LineError),
     Failed(Failure),

@@ -1,4 +1,4 @@
-//! What `quorate lock` and `quorate elect` have in common on the command line.
+//! The command-line options that `quorate lock` and `quorate elect` share.
 
 use std::env;
 use std::ffi::OsString;
@@ -12,7 +12,7 @@ use super::guard::Background;
 use super::health::Check;
 use crate::online::verb::*;
 
-/// Exit codes, and what holds for both.
+/// The exit code section of both commands' help.
 pub(super) const EXIT_CODES: &str = "Exit codes:\n  \
     the command's exit code, or 128 + N if signal N killed it\n  \
     123  the lock or leadership was lost or revoked, or --check failed, so the command was stopped;\n       \
@@ -92,9 +92,10 @@ pub(crate) struct Options {
 pub(super) const CONNECT_MIN: Duration = Duration::from_secs(10);
 
 impl Options {
-    /// Refuses a command that cannot be run before anybody waits for the lock.
+    /// Rejects a command that cannot be run, before waiting for the lock.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        // `lock /a -- $COMMAND` with an empty variable would hold the lock, and run nothing, for ever.
+        // With an empty variable, `lock /a -- $COMMAND` would hold the lock forever and run
+        // nothing.
         let is_last = env::args_os().next_back().is_some_and(|last| last == "--");
         let refused = |code, message| Err(Failure::new(Exit::Command(code), message));
         match self.command.first() {
@@ -127,12 +128,12 @@ impl Options {
         }
     }
 
-    /// The name that others see.
+    /// Returns the identity that other clients see.
     pub(super) fn identity(&self) -> String {
         self.id.clone().unwrap_or_else(own_name)
     }
 
-    /// A session for this lock alone.
+    /// Opens a dedicated session for this lock.
     pub(super) async fn connect(&self, cli: &Cli) -> Result<Client, Failure> {
         let patience = self.wait.into_iter().chain(self.period).min();
         let patience = patience.map(|it| it.max(CONNECT_MIN));
@@ -151,7 +152,8 @@ impl Options {
             .map_err(|failure| self.before_it_ran(failure))
     }
 
-    /// A failure's number must not be taken for the command's.
+    /// Maps a failure to exit code 125 if there is a command, so that it is not mistaken for the
+    /// command's exit code.
     pub(super) fn before_it_ran(&self, failure: Failure) -> Failure {
         match (failure.exit, self.command.is_empty()) {
             (Exit::Command(_), _) | (_, true) => failure,
@@ -163,7 +165,7 @@ impl Options {
     }
 }
 
-/// Looked for as `exec` does it, so that nobody waits for a lock with a misspelt command.
+/// Looks up a program as `exec` does, so that a misspelt command fails before waiting for the lock.
 fn exists(program: &OsString) -> bool {
     let path = Path::new(program);
     if path.components().count() > 1 || program.as_encoded_bytes().contains(&b'/') {

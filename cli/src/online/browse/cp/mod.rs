@@ -64,14 +64,14 @@ pub(crate) struct Cp {
     budget: Budget,
 }
 
-/// What has become of the znodes.
+/// The number of znodes with each outcome.
 #[derive(Debug, Default, Serialize)]
 struct Counts {
     #[serde(flatten)]
     written: Written,
-    /// Left out.
+    /// Skipped because they are ephemeral.
     ephemeral: u64,
-    /// Left out.
+    /// Skipped because they, or an ancestor, could not be read.
     unreadable: u64,
 }
 
@@ -95,13 +95,14 @@ pub(crate) async fn run(cli: &Cli, given: &Cp) -> Result<Exit, Failure> {
     done
 }
 
-/// What cannot be meant.
+/// Rejects a copy into the source itself, of an ephemeral znode, or onto an existing target without
+/// `--overwrite` or `--missing`.
 async fn refuse(given: &Cp, sessions: &Sessions, from: &str, to: &str) -> Result<(), Failure> {
     let (source, target) = (&sessions.from, &sessions.to);
     if source.session() == target.session() {
         refuse_nested(from, to)?;
     }
-    // All that was acknowledged before is in what is read from here on.
+    // Sync, so that the following reads include every write acknowledged so far.
     source.sync("/").await?;
     let (_, stat) = asked(source, source.get(from)).await?;
     if stat.ephemeral_owner != 0 {
@@ -109,7 +110,7 @@ async fn refuse(given: &Cp, sessions: &Sessions, from: &str, to: &str) -> Result
     }
     if !given.overwrite && !given.missing {
         let children = match to {
-            // A mirror deletes whatever else is there.
+            // A mirror would delete every other child of the target's root, so check them all.
             "/" if given.follow => target.children(to).await?.0,
             "/" => source.children(from).await?.0,
             _ => Vec::new(),
@@ -165,7 +166,7 @@ async fn copy(
             paths,
         )
         .await;
-        // Also after a failure: what is under way is done, and parents get the ACLs that they are to have.
+        // Even after a failure, finish the in-flight writes and give parents their final ACLs.
         let ended = copies.end().await;
         written.and(ended)?;
         copies.advance_counters().await
@@ -185,7 +186,7 @@ async fn copy(
     Ok(denied.tell(Exit::Graceful))
 }
 
-/// Writes what is read, below `to` instead of `from`, until `told` to end.
+/// Copies `contents` from below `from` to below `to`. Stops with an error when `told` resolves.
 async fn write_all(
     mut told: Pin<&mut impl Future<Output = Exit>>,
     contents: &mut Contents,
@@ -195,7 +196,7 @@ async fn write_all(
     (from, to): (&str, &str),
 ) -> Result<(), Failure> {
     let mut line = progress::Line::new();
-    // A znode that is left out, and with it all below.
+    // The root of the subtree that is being skipped.
     let mut without: Option<String> = None;
     loop {
         let content = tokio::select! {
@@ -245,7 +246,7 @@ fn refuse_nested(from: &str, to: &str) -> Result<(), Failure> {
     Err(failure!(Usage: "{} {what}", escaped(to)))
 }
 
-/// The root is always there, so it is its children that count.
+/// Fails if `to` exists. The root always exists, so for the root `children` are checked instead.
 async fn refuse_existing(target: &Client, to: &str, children: &[String]) -> Result<(), Failure> {
     let paths: Vec<String> = match to {
         "/" => {
@@ -267,7 +268,7 @@ async fn refuse_existing(target: &Client, to: &str, children: &[String]) -> Resu
     Ok(())
 }
 
-/// A copy that ended early says how far it came.
+/// Adds the progress so far to the error of a copy that stopped early.
 fn interrupted(failure: Failure, counts: &Counts) -> Failure {
     match counts.written.changed() {
         0 => failure,

@@ -1,4 +1,5 @@
-//! What a copy writes, or would: parents let us in until their children are there.
+//! The write side of a copy, including dry runs. A parent has a temporary ACL that grants us access
+//! until its children are written.
 
 use std::collections::VecDeque;
 
@@ -14,20 +15,20 @@ use crate::online::counters::{Budget, Counters, counter_of};
 use crate::online::verb::*;
 use crate::online::writes::{UNDER_WAY, Writes, Written};
 
-/// See the module.
+/// Writes copied znodes to the target, or reports the planned writes in a dry run.
 pub(super) struct Copies {
     client: Client,
     identities: Identities,
     overwrites: bool,
     writes: Writes,
     counters: Counters,
-    /// Parents of the last znode whose ACL lets us in until their children are there.
+    /// The ancestors of the last znode that still have a temporary ACL, each with its final ACL.
     open: Vec<(String, Vec<AclEntry>)>,
     dry: Option<DryRun>,
 }
 
 impl Copies {
-    /// With `dry` it only says there what would be done.
+    /// If `dry` is given, the planned actions are printed to it and nothing is written.
     pub(super) async fn new(
         client: &Client,
         (overwrites, budget): (bool, Budget),
@@ -52,7 +53,7 @@ impl Copies {
         self.writes.written
     }
 
-    /// Writes a znode; parents come before their children.
+    /// Writes a znode. Parents must be added before their children.
     pub(super) async fn add(&mut self, path: String, content: Content) -> Result<(), Failure> {
         if let Some(dry) = &mut self.dry {
             let look = self.client.exists(&path).send();
@@ -73,16 +74,16 @@ impl Copies {
             return Ok(self.writes.add(path, data, acl, kind).await?);
         };
         self.writes.add(path.clone(), data, opened, kind).await?;
-        // If it was there before, it lets us in only after this.
+        // An existing znode grants us access only once this write has completed.
         let settled = self.writes.settle().await;
-        // What is left alone keeps its ACL, too.
+        // An existing znode that was left unchanged also keeps its ACL.
         if self.writes.left_alone.as_ref() != Some(&path) {
             self.open.push((path, acl));
         }
         Ok(settled?)
     }
 
-    /// Waits for all, also after a failure.
+    /// Waits for all in-flight writes and sets the final ACLs, even after a failure.
     pub(super) async fn end(&mut self) -> Result<(), Failure> {
         if let Some(dry) = &mut self.dry {
             let looked = dry
@@ -95,7 +96,7 @@ impl Copies {
         Ok(written.and(closed)?)
     }
 
-    /// After all znodes are written.
+    /// Advances the sequence counters. Call this after all znodes are written.
     pub(super) async fn advance_counters(&mut self) -> Result<(), Failure> {
         self.counters
             .apply(&self.client)
@@ -104,7 +105,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Gives parents their own ACL once the next path is not below them, also if something fails.
+    /// Sets the final ACL of each open parent that is not an ancestor of `next`, even after a
+    /// failure.
     async fn close_until(&mut self, next: &str) -> Result<(), Error> {
         let is_over = |(path, _): &mut (String, _)| relative(path, next).is_none();
         if !self.open.last_mut().is_some_and(is_over) {
@@ -119,7 +121,7 @@ impl Copies {
     }
 }
 
-/// Looks whether znodes are there, many at a time, and says what would be done.
+/// Checks which znodes exist, with pipelined requests, and prints the planned action for each.
 struct DryRun {
     output: Output,
     lines: Lines,
@@ -127,7 +129,7 @@ struct DryRun {
 }
 
 impl DryRun {
-    /// Waits until so many looks are left.
+    /// Processes responses until at most `left` checks are in flight.
     async fn settle(
         &mut self,
         left: usize,

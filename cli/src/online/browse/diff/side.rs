@@ -1,4 +1,4 @@
-//! One of the two subtrees, znode by znode in the order of the paths: of servers, or of a file.
+//! One side of a diff: a subtree from running servers or from a file, read in path order.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -18,13 +18,13 @@ use crate::online::verb::*;
 use crate::shared::lines::{self, Reader, entry_text};
 use crate::shared::past;
 
-/// What can be known of a znode's kind.
+/// A znode's type, as far as its source reveals it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Ephemeral,
-    /// Servers do not tell clients what kind of persistent one it is.
+    /// Read from a server, which does not tell clients the exact type of a persistent znode.
     NotEphemeral,
-    /// From a file, which does tell.
+    /// Read from a file, which records the exact type.
     Persistent,
     Container,
     Ttl(i64),
@@ -35,7 +35,7 @@ impl Kind {
         self == Self::Ephemeral
     }
 
-    /// Whether both may be the same.
+    /// Returns true if the two kinds could describe the same znode type.
     pub(super) fn fits(self, other: Self) -> bool {
         match (self, other) {
             (Self::NotEphemeral, other) | (other, Self::NotEphemeral) => !other.is_ephemeral(),
@@ -57,17 +57,17 @@ impl Kind {
 #[derive(Debug)]
 pub(super) struct Item {
     pub(super) path: String,
-    /// Below the top of its side.
+    /// The path relative to the root of its side.
     pub(super) relative: String,
     pub(super) data: Bytes,
-    /// In an order of their own.
+    /// Sorted, so that the original order does not affect the comparison.
     pub(super) acl: Vec<String>,
     pub(super) kind: Kind,
-    /// Neither data nor ACL are known.
+    /// Read permission was denied, so the data and ACL are unknown.
     pub(super) denied: bool,
 }
 
-/// A side as it was given.
+/// A side as specified on the command line.
 pub(super) enum Given {
     Live(String),
     LiveKeys(String),
@@ -91,7 +91,7 @@ pub(super) fn parse(given: &str) -> Result<Given, Failure> {
         let (place, prefix) = (place.to_owned(), prefix.to_owned());
         return Ok(Given::PastKeys { place, prefix });
     }
-    // A file may have such a name.
+    // A file's own name may contain `:/`.
     let parts = given
         .rsplit_once(":/")
         .filter(|_| !Path::new(given).exists());
@@ -165,7 +165,7 @@ impl Given {
                 Lines::read(name, Some(top), Box::new(io::Cursor::new(text))).map(Side::File)
             }
             (Self::Live(top), Some(client)) => {
-                // All that was acknowledged before is compared.
+                // Sync, so that the comparison includes every write acknowledged so far.
                 client.sync("/").await?;
                 let walk = Walk::new(client, &top).without_system();
                 let contents = Contents::new(client, walk).with_acls();
@@ -181,7 +181,7 @@ impl Given {
     }
 }
 
-/// See the module.
+/// An opened side, which yields its items in path order.
 pub(super) enum Side {
     Live {
         client: Client,
@@ -250,12 +250,12 @@ fn sorted(mut acl: Vec<String>) -> Vec<String> {
     acl
 }
 
-/// A file of `quorate export --format jsonl`.
+/// A file written by `quorate export --format jsonl`.
 pub(super) struct Lines {
     name: String,
     reader: Reader<Box<dyn BufRead>>,
     top: String,
-    /// The last one, by which the order is checked: people edit such files.
+    /// The previous path, used to verify the order, because such files may be edited by hand.
     last: Option<String>,
 }
 
@@ -303,7 +303,7 @@ impl Lines {
             let Some(relative) = relative(&self.top, &line.path) else {
                 continue;
             };
-            // The ensemble's own.
+            // Skip the ensemble's system znodes.
             if self.top == "/" && (relative == "zookeeper" || relative.starts_with("zookeeper/")) {
                 continue;
             }

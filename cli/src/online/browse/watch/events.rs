@@ -1,4 +1,4 @@
-//! Changes as lines.
+//! Prints watch events, one per line.
 
 use std::time::SystemTime;
 
@@ -8,15 +8,15 @@ use quorate_client::{Bytes, EventType, Zxid};
 use super::Changes;
 use crate::online::verb::*;
 
-/// Changes whose data are read together.
+/// The maximum number of changes whose data is read in one batch.
 const TOGETHER: usize = 256;
 
-/// A change, or that there may have been some.
+/// A change, or a gap in which changes may have been missed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change {
     pub(super) event: &'static str,
     pub(super) path: String,
-    /// The write that did it; of a gap the last one before it.
+    /// The zxid of the change. For a gap, the last zxid before the gap.
     zxid: Option<Zxid>,
 }
 
@@ -50,7 +50,7 @@ impl Change {
         }
     }
 
-    /// Whether there are data to read after it.
+    /// Returns true if the znode has data to read after this change.
     pub(super) fn has_data(&self) -> bool {
         matches!(self.event, "created" | "changed" | "initial")
     }
@@ -67,21 +67,21 @@ impl Change {
     }
 }
 
-/// The data of a znode, if it has some that may be read.
+/// Awaits a read and returns the data, or `None` if the data is unavailable.
 pub(super) async fn data(
     read: impl IntoFuture<Output = Result<(Bytes, quorate_client::Stat), Error>>,
 ) -> Result<Option<Bytes>, Error> {
     match read.await {
         Ok((data, _)) => Ok(Some(data)),
-        // Gone again, or not for us: the change is told all the same.
+        // The znode was deleted or is not readable. The change is still reported.
         Err(error) if error.is(Reason::NoNode) || error.is(Reason::NoAuth) => Ok(None),
-        // The next session's reads will do, and a gap comes before its events.
+        // The next session reports a gap before its events, and its reads supersede this one.
         Err(error) if error.needs_new_session() => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// For programs.
+/// The machine-readable form of a change.
 #[derive(Serialize)]
 struct Line<'a> {
     event: &'a str,
@@ -100,7 +100,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Until there were as many as were asked for.
+    /// Prints changes until `left` have been printed, or indefinitely if it is `None`.
     pub(super) async fn run(
         &self,
         client: &Client,
@@ -141,7 +141,7 @@ impl Report {
             };
             let mut text = seen.text();
             if let Some(data) = data.as_ref().filter(|data| !data.is_empty()) {
-                // One change, one line.
+                // Escape newlines to keep each change on one line.
                 text.push_str(&format!(" = {}", data_text(data).replace('\n', "\\n")));
             }
             let line = Line {

@@ -12,7 +12,7 @@ use super::super::output::reader_gone;
 use super::arguments::path_of;
 use crate::online::verb::*;
 
-/// Events that may wait, in memory, while earlier ones are printed or acted on.
+/// The number of events that can be buffered while earlier ones are printed or handled.
 const BUFFER: usize = 65_536;
 
 /// Print changes to a znode as they happen, or run a command for each
@@ -69,7 +69,7 @@ fn zxid(text: &str) -> Result<Zxid, &'static str> {
 
 pub(crate) async fn run(cli: &Cli, given: &Watch) -> Result<Exit, Failure> {
     let path = path_of(&given.path)?;
-    // A session of its own, which is replaced when it expires.
+    // Use a dedicated session, which is replaced when it expires.
     let client = cli
         .options
         .connect(|builder| builder.on_expiry(OnExpiry::NewSession))
@@ -77,7 +77,7 @@ pub(crate) async fn run(cli: &Cli, given: &Watch) -> Result<Exit, Failure> {
     let watching = watch(cli, given, &client, &path);
     let done = tokio::select! {
         done = watching => done,
-        // A program that runs is told by the terminal, and ends by itself.
+        // A running command also receives Ctrl-C from the terminal, and exits on its own.
         _ = tokio::signal::ctrl_c() => Ok(Exit::Graceful),
     };
     client.close().await;
@@ -97,7 +97,7 @@ async fn watch(cli: &Cli, given: &Watch, client: &Client, path: &str) -> Result<
         }
         watch = watch.since(since);
     }
-    // First of all, so that nothing that happens from here on is missed.
+    // Set the watch before the initial read, so that no later change is missed.
     let mut changes = Changes {
         stream: watch.await?,
         client: client.clone(),
@@ -125,12 +125,12 @@ struct Changes {
     stream: WatchStream,
     client: Client,
     top: String,
-    /// Not told yet.
+    /// A gap that was received but not yet reported.
     gap: Option<Item>,
 }
 
 impl Changes {
-    /// The next one. Cancel safe.
+    /// Waits for the next change. Cancel safe.
     async fn next(&mut self) -> Result<Change, Failure> {
         if self.gap.is_none() {
             match self.stream.next().await {
@@ -140,8 +140,8 @@ impl Changes {
                 Err(end) => return Err(Failure::new(Exit::Unavailable, end)),
             }
         }
-        // The server takes the watch up again before it answers this. Whoever looks at the znode when a gap is told
-        // misses nothing then.
+        // The server restores the watch before it responds to this request. A consumer that reads
+        // the znode when the gap is reported therefore misses no change.
         let _ = self.client.exists(&self.top).await;
         Ok(self
             .gap
@@ -149,7 +149,7 @@ impl Changes {
             .map_or_else(|| Change::new("gap", &self.top), |gap| self.seen(gap)))
     }
 
-    /// The next one, if it has come.
+    /// Returns the next change if one is already buffered.
     fn try_next(&mut self) -> Option<Change> {
         if self.gap.is_some() {
             return None;
@@ -167,7 +167,7 @@ impl Changes {
         match item {
             Item::Event(event) => Change::event(event),
             Item::Gap(gap) => Change::gap(&self.top, gap),
-            // A kind that this program does not know says no less than a gap.
+            // Treat an unknown kind of item as a gap, which is the safe interpretation.
             _ => Change::new("gap", &self.top),
         }
     }

@@ -1,4 +1,4 @@
-//! What a process has below itself, however it was started.
+//! Finds and signals the descendants of this process, however they were started.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use rustix::process::{
 
 use crate::platform::{Process, processes};
 
-/// Between two looks at what does not end.
+/// The polling interval while waiting for killed processes to exit.
 const PAUSE: Duration = Duration::from_millis(5);
 /// The number of processes that a message names.
 const NAMED_MAX: usize = 10;
 
-/// Sends a signal to all that is below this process.
+/// Sends a signal to all descendants of this process.
 pub(super) fn signal_all(signal: Signal) {
     signal_those(signal, |_| true);
 }
@@ -23,7 +23,7 @@ pub(super) fn signal_all(signal: Signal) {
 pub(super) fn signal_those(signal: Signal, is_meant: impl Fn(&Process) -> bool) {
     let found = living().into_iter().filter(is_meant);
     for pid in found.filter_map(|it| Pid::from_raw(it.id)) {
-        // It may have ended since.
+        // The process may have exited since the scan.
         let _ = kill_process(pid, signal);
     }
 }
@@ -41,17 +41,17 @@ pub(super) fn describe(found: &[Process]) -> Option<String> {
     (!list.is_empty()).then(|| list.join(", "))
 }
 
-/// Kills `first` and all else that is below this process, and returns when nothing is left.
+/// Kills `first` and all other descendants of this process, and returns when none is left.
 pub(super) async fn kill_all(first: Pid) {
-    // Where the others cannot be found, its end is the end of them.
+    // Kill it directly: if the descendants cannot be listed, its death is what ends them.
     let _ = kill_process(first, Signal::KILL);
     loop {
         signal_all(Signal::KILL);
         loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some(_)) => {}
-                // Whatever lives has this process or a living one of its own as its parent, so no child means
-                // that nothing is left.
+                // Every living descendant is a child of this process or has a living parent, so if
+                // there are no children, there are no descendants.
                 Err(Errno::CHILD) => return,
                 Ok(None) | Err(_) => break,
             }

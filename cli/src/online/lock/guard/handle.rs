@@ -1,4 +1,4 @@
-//! The guard, as the process sees it that holds the lock.
+//! The lock holder's handle to its guard process.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -28,7 +28,7 @@ use crate::online::output::say;
 use crate::online::signals::Signals;
 use crate::platform::{RECEIVE_DESCRIPTOR, TRACKS_DESCENDANTS, adopt_orphans};
 
-/// A guard that lives reads at once.
+/// The timeout for messages to and from the guard. A healthy guard reads immediately.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Printed once on a platform that cannot track descendants.
@@ -48,7 +48,8 @@ pub(in super::super) fn reap_adopted() {
     }
 }
 
-/// A guard that has nothing to guard yet. It ends when this is dropped, and what it guards then with it.
+/// A guard process that is waiting for its command. Dropping the handle makes the guard stop any
+/// running command and exit.
 pub(in super::super) struct Guard {
     process: Pid,
     orders: OwnedWriteHalf,
@@ -59,26 +60,27 @@ pub(in super::super) struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        // Not through the runtime, which may not have seen the socket writable yet.
+        // Write directly, because the runtime may not yet have seen the socket become writable.
         let _ = rustix::io::write(self.orders.as_ref(), &line(&Order::Dismiss));
         GUARDS.lock().retain(|guard| *guard != self.process);
     }
 }
 
 impl Guard {
-    /// Starts it. To be done before the lock is asked for, so that the command begins as soon as it is held.
+    /// Starts the guard. Call this before requesting the lock, so that the command can start as
+    /// soon as the lock is held.
     pub(in super::super) fn start(options: &Options, client: &Client) -> io::Result<Self> {
         if !TRACKS_DESCENDANTS {
             static WARNING: Once = Once::new();
             WARNING.call_once(|| say(UNTRACKED));
         }
-        // If the guard is killed, what it guards comes to this process.
+        // If the guard is killed, its descendants are reparented to this process.
         adopt_orphans();
         let (ours, theirs) = StdStream::pair()?;
         let mut guards = GUARDS.lock();
         let child = this_binary(KEEPER)
             .stdin(OwnedFd::from(theirs))
-            // What the terminal sends to this process is not for the guard.
+            // A separate process group shields the guard from the terminal's signals.
             .process_group(0)
             .spawn()?;
         let process = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
@@ -117,9 +119,10 @@ impl Guard {
         }
     }
 
-    /// Runs a command while `lease` is held. Returns when its work has ended: then the lock may be given back.
+    /// Runs a command while `lease` is held. Returns once its work has ended and the lock can be
+    /// released.
     ///
-    /// The command is told to stop when the lease says so, or when `stop` is cancelled.
+    /// The command is asked to stop when the lease requires it, or when `stop` is cancelled.
     pub(in super::super) async fn run(
         mut self,
         task: Task,
@@ -138,7 +141,8 @@ impl Guard {
                 return Gone::failed(125, false);
             }
         };
-        // The command has missed these, even if they were typed.
+        // These signals arrived before the command started, so forward even those from the
+        // terminal.
         let early: Vec<_> = std::iter::from_fn(|| signals.pending()).collect();
         let mut until = Until::of(lease);
         let mut is_obeyed = self.say(&Order::Begin(task, until)).await;
@@ -148,7 +152,7 @@ impl Guard {
         let (mut is_told, mut is_lost) = (false, false);
         while is_obeyed {
             let order = tokio::select! {
-                // If this process stood still, the last word of the guard is there.
+                // If this process was paused, the guard's final report may already be waiting.
                 biased;
                 report = self.reports.next_line() => match gone(report) {
                     Some(gone) => {
@@ -187,7 +191,7 @@ impl Guard {
                     is_obeyed &= self.say(&Order::GoOn(until)).await;
                 }
             }
-            // The guard should have done it by now.
+            // The guard has missed its deadline for killing the command.
             if now() >= until.kill + look {
                 is_told = true;
                 break;
@@ -195,7 +199,7 @@ impl Guard {
             self.wake();
         }
         descendants::kill_all(self.process).await;
-        // It may have ended in order just before it was told something.
+        // The guard may have exited normally just before an order was sent.
         let report = tokio::time::timeout(PATIENCE, self.reports.next_line()).await;
         if let Some(gone) = report.ok().and_then(gone) {
             return gone;
@@ -225,7 +229,7 @@ impl Guard {
         }
     }
 
-    /// A guard that was stopped, by mistake or by whoever stops all processes of a user, goes on.
+    /// Resumes the guard if it was stopped, by accident or along with all of the user's processes.
     fn wake(&self) {
         let state = waitpid(
             Some(self.process),
@@ -238,7 +242,7 @@ impl Guard {
         }
     }
 
-    /// It ends after its last word.
+    /// Waits for the guard to exit, which it does after its final report.
     async fn wait(&self) {
         while let Ok(None) = waitpid(Some(self.process), WaitOptions::NOHANG) {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -250,7 +254,8 @@ fn gone(report: io::Result<Option<String>>) -> Option<Gone> {
     serde_json::from_str(&report.ok()??).ok()
 }
 
-/// Standard input of the guard is the way to it, so that of the command is sent.
+/// Passes the command's standard input over the socket, because the guard's own standard input is
+/// that socket.
 fn hand_over(stream: &StdStream, stdin: impl AsFd) -> io::Result<()> {
     let stdin = [stdin.as_fd()];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -265,7 +270,7 @@ fn hand_over(stream: &StdStream, stdin: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// In the guard: the way to the holder, and the command's standard input.
+/// Called in the guard. Returns the socket to the holder and the command's standard input.
 pub(super) fn accept() -> io::Result<(StdStream, OwnedFd)> {
     let stream = StdStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

@@ -1,4 +1,4 @@
-//! The guard: starts the command, and ends it in time.
+//! The guard process, which starts the command and terminates it before the lease expires.
 
 use std::ffi::OsString;
 use std::io;
@@ -22,12 +22,13 @@ use crate::online::signals::Signals;
 use crate::online::verb::*;
 use crate::platform::{Process, TRACKS_DESCENDANTS};
 
-/// The longest pause between two looks at the clock: timers stand still while the machine sleeps.
+/// The maximum interval between clock checks. Timers do not advance while the machine is suspended.
 const LOOK: Duration = Duration::from_millis(200);
-/// While it kills.
+/// The polling interval while killing processes.
 const KILLING: Duration = Duration::from_millis(2);
 
-/// Standard input is the way to the holder of the lock, which sends the command's own through it.
+/// Runs the guard. Standard input is a socket to the lock holder, which passes the command's
+/// standard input over it.
 pub(super) fn run(_: Vec<OsString>) -> Result<Exit, Failure> {
     let failed = |error: io::Error| Failure::new(Exit::Command(125), error);
     crate::platform::set_process_name(c"lock-guard");
@@ -38,7 +39,8 @@ pub(super) fn run(_: Vec<OsString>) -> Result<Exit, Failure> {
         .enable_all()
         .build()
         .map_err(failed)?;
-    // On this thread, with which the command dies.
+    // Start the command from this thread, because the command is killed when its parent thread
+    // exits.
     let mut orphan = Orphan::new(holder);
     let kept = runtime.block_on(keep(stream, stdin, holder, &mut orphan));
     // `keep` returns only when the command and its work have ended, or it was never started.
@@ -56,7 +58,7 @@ async fn keep(
 ) -> io::Result<()> {
     let (orders, mut reports) = UnixStream::from_std(stream)?.into_split();
     let mut orders = BufReader::new(orders).lines();
-    // A signal to the command must not end its guard, whoever was meant.
+    // Catch signals, so that one meant for the command cannot terminate its guard.
     let (mut signals, mut stops) = (Signals::for_commands()?, Signals::stops()?);
     let mut children = signal(SignalKind::child())?;
     let mut next = async || -> Option<Order> {
@@ -75,7 +77,7 @@ async fn keep(
     let Some(Order::Begin(task, until)) = next().await else {
         return Ok(());
     };
-    // It may have taken long from the grant to here.
+    // The lease may have run out between the grant and this point.
     if now() >= until.stop {
         return reports.write_all(&line(&Gone::failed(125, true))).await;
     }
@@ -114,7 +116,7 @@ async fn keep(
         was_told: keeper.was_told,
         is_incomplete: keeper.is_incomplete,
     };
-    // The holder may be gone.
+    // The holder may have exited.
     let _ = reports.write_all(&line(&gone)).await;
     Ok(())
 }
@@ -126,9 +128,9 @@ struct Keeper {
     marker: Marker,
     until: Until,
     grace: Duration,
-    /// As the command itself has ended.
+    /// The command's exit code, once it has exited.
     code: Option<u8>,
-    /// When the work ended, which is not while background processes are awaited.
+    /// When the work ended. `None` while the command runs or background processes are awaited.
     ended: Option<Duration>,
     background: Background,
     /// A signal has interrupted the work, so background processes are no longer awaited.
@@ -137,11 +139,11 @@ struct Keeper {
     name_at: Option<Duration>,
     /// The last signal that was forwarded to background processes after the command had exited.
     forwarded: Option<i32>,
-    /// When the command, or what it has left behind, was told to stop.
+    /// When the command or its background processes were asked to stop.
     told: Option<Duration>,
-    /// The command was, before it had ended.
+    /// Whether that request came before the work had ended.
     was_told: bool,
-    /// What the command has left behind was told as well.
+    /// Whether the background processes were also asked to stop.
     were_others_told: bool,
     is_incomplete: bool,
     wants_terminal: bool,
@@ -178,7 +180,8 @@ impl Keeper {
         })
     }
 
-    /// Does what the clock demands. Returns how long to wait; `None` when the lock may be released.
+    /// Enforces the deadlines. Returns how long to wait before the next check, or `None` when the
+    /// lock can be released.
     fn look(&mut self) -> Option<Duration> {
         if self.is_done() {
             return None;
@@ -188,7 +191,7 @@ impl Keeper {
         if now >= self.until.stop {
             self.stop();
         }
-        // What it has left behind may be about to end, as the other end of a pipe is.
+        // Allow a grace period: leftover processes, such as a pipe's reader, may be about to exit.
         if self.ended.is_some_and(|ended| now >= ended + self.grace) {
             self.stop();
         }
@@ -247,13 +250,13 @@ impl Keeper {
         self.reap() || self.spares_daemons()
     }
 
-    /// Once.
+    /// Asks the command to stop. Only the first call has an effect.
     fn stop(&mut self) {
         if self.told.is_none() {
             self.told = Some(now());
             self.was_told = self.ended.is_none();
             self.signal_command(Signal::TERM);
-            // What is stopped could not obey.
+            // A suspended process cannot handle SIGTERM until it is resumed.
             self.signal_command(Signal::CONT);
         }
     }
@@ -290,7 +293,8 @@ impl Keeper {
         ));
     }
 
-    /// Handles a signal that the holder has received. If it `is_typed`, so has the rest of the job.
+    /// Handles a signal that the holder has received. `is_typed` means that it came from the
+    /// terminal, so the rest of the job has received it too.
     fn pass_on(&mut self, number: i32, is_typed: bool) {
         let signal = match Signal::from_named_raw(number) {
             None => return,
@@ -301,7 +305,7 @@ impl Keeper {
             }
             Some(signal) => signal,
         };
-        // Many programs skip their clean-up at a second Ctrl-C.
+        // Avoid a duplicate signal: many programs skip their cleanup on a second Ctrl-C.
         match is_typed && self.job.is_some() {
             true => self.signal_own_group(signal),
             false => self.signal_command(signal),
@@ -349,13 +353,13 @@ impl Keeper {
 
     /// Signals the process group that the command leads, if there is one.
     fn signal_own_group(&self, signal: Signal) {
-        // Once the command was waited for, the group may be another's.
+        // Once the command has been reaped, its process group ID may be reused.
         if self.code.is_none() {
             let _ = kill_process_group(self.command, signal);
         }
     }
 
-    /// Waits for what has ended. Returns whether nothing is left.
+    /// Reaps exited children. Returns true if no descendants are left.
     fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
@@ -370,14 +374,14 @@ impl Keeper {
                         self.interrupt_background(signal);
                     }
                 }
-                // Whatever lives has this process, or one below it that lives, as its parent.
+                // Every living descendant is a child of this process or has a living parent.
                 Err(Errno::CHILD) => return true,
                 Ok(None) | Err(_) => return false,
             }
         }
     }
 
-    /// The command has ended, or was stopped.
+    /// Handles the exit or suspension of the command.
     fn note(&mut self, status: WaitStatus) {
         let code = status
             .exit_status()
@@ -395,7 +399,7 @@ impl Keeper {
         }
     }
 
-    /// Undoes Ctrl-Z: a suspended command would keep the lock from all others.
+    /// Undoes Ctrl-Z, because a suspended command would block all other clients from the lock.
     fn refuse_suspension(&mut self) {
         self.say_once("the command holds a lock and cannot be suspended: press Ctrl-C to stop it, after 'fg' if necessary");
         self.resume();

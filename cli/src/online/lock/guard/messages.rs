@@ -1,4 +1,4 @@
-//! What the holder of the lock and the guard say to each other: one JSON value a line.
+//! The messages between the lock holder and the guard, encoded as one JSON value per line.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use crate::online::contexts::Context;
 use crate::online::verb::*;
 use crate::platform::LEASE_CLOCK;
 
-/// From the holder.
+/// A message from the holder to the guard.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
     Begin(Task, Until),
-    /// The session was proven again.
+    /// New deadlines, after the session was confirmed again or the lease was lost.
     GoOn(Until),
-    /// For the command.
+    /// A signal to forward to the command.
     Signal(i32),
     /// The terminal has sent this signal to the holder's process group.
     Typed(i32),
@@ -35,12 +35,12 @@ pub(super) struct Session {
     pub(super) ticket: String,
 }
 
-/// From the guard: the command and its background work have ended.
+/// The guard's final report, sent when the command and its background work have ended.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in super::super) struct Gone {
-    /// The command's own, or 128 and the signal that has ended it.
+    /// The command's exit code, or 128 plus the number of the signal that killed it.
     pub(in super::super) code: u8,
-    /// It was told to stop, by an order or because its time was over.
+    /// The command was asked to stop, by an order or because its deadline passed.
     pub(in super::super) was_told: bool,
     /// Processes that it left running were stopped, so its work is incomplete.
     pub(in super::super) is_incomplete: bool,
@@ -70,29 +70,29 @@ pub(in super::super) enum Background {
     Discard,
 }
 
-/// What to run.
+/// The command to run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in super::super) struct Task {
     /// The program and its arguments.
     pub(in super::super) words: Vec<OsString>,
     /// Added to the environment.
     pub(in super::super) variables: Vec<(String, String)>,
-    /// Between the signal to stop and the end.
+    /// The time between SIGTERM and SIGKILL.
     pub(in super::super) grace: Duration,
     pub(in super::super) background: Background,
 }
 
-/// How long the command may run, on the clock of leases.
+/// The command's deadlines, on the lease clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in super::super) struct Until {
-    /// Then it is told to stop,
+    /// When the command is asked to stop.
     pub(super) stop: Duration,
-    /// and then it is killed.
+    /// When the command is killed.
     pub(super) kill: Duration,
 }
 
 impl Until {
-    /// No longer.
+    /// Deadlines that have already passed.
     pub(super) const OVER: Self = Self {
         stop: Duration::ZERO,
         kill: Duration::ZERO,
@@ -103,10 +103,12 @@ impl Until {
         self.kill.abs_diff(other.kill) > Duration::from_millis(1)
     }
 
-    /// The lease leaves a margin before the session can end. Half of it is for killing: what is killed does
-    /// nothing more at once, but there may be much of it to find.
+    /// Derives the deadlines from a lease. The lease leaves a margin before the session can expire,
+    /// and half of it is reserved for killing: SIGKILL takes effect immediately, but there may be
+    /// many processes to find.
     pub(in super::super) fn of(lease: &Lease) -> Self {
-        // Read first: if this process stands still in between, the times are too early, not too late.
+        // Read the clock first: if this process then stalls, the deadlines are early rather than
+        // late.
         let now = now();
         let killing = lease.client().session_timeout() / 24;
         Self {
@@ -123,7 +125,7 @@ pub(super) fn now() -> Duration {
 }
 
 pub(super) fn line(message: &impl Serialize) -> Vec<u8> {
-    // All of it is plain.
+    // Serialization cannot fail, because messages hold only plain data.
     let mut line = serde_json::to_vec(message).unwrap_or_default();
     line.push(b'\n');
     line

@@ -1,19 +1,22 @@
-//! What ends a command in time, whatever becomes of the process that holds the lock.
+//! The guard, which terminates a command before its lock expires, whatever happens to the process
+//! that holds the lock.
 //!
-//! Three processes take part, all of this binary:
+//! Three processes are involved, all running this binary:
 //!
-//! 1. `quorate lock` has the session. With every proof of it, it tells the guard how long the command may run.
-//! 2. The guard ([`keeper`]) starts the command and ends it when that time is over, or when the first process
-//!    is gone. Whatever the command has started stays below the guard, also after a double fork (it is a
-//!    subreaper), so it knows when nothing is left. If the first process has died, the guard then closes its session
-//!    ([`orphan`]).
-//! 3. The command itself, before its `exec` ([`start`]), asks the kernel to be killed with the guard.
+//! 1. `quorate lock` owns the session. Each time the session is confirmed, it sends the guard new
+//!    deadlines for the command.
+//! 2. The guard ([`keeper`]) starts the command, and terminates it at the deadline or when the first
+//!    process exits. The guard is a subreaper, so the command's processes remain its descendants even
+//!    after a double fork, and it knows when all have exited. If the first process has died, the guard
+//!    then closes its session ([`orphan`]).
+//! 3. The command, before its `exec` ([`start`]), asks the kernel to kill it when the guard dies.
 //!
-//! The first process watches the guard in its turn ([`Guard`]): if that is killed, it ends what is left; if it
-//! is stopped, it has it go on. A lock is given back only when nothing of the command is left, except the
-//! daemons of a command that ran undisturbed ([`marker`]).
+//! The first process in turn monitors the guard ([`Guard`]). If the guard is killed, it kills the
+//! remaining processes; if the guard is suspended, it resumes it. The lock is released only when
+//! all of the command's processes have exited, except the daemons of a command that ran undisturbed
+//! ([`marker`]).
 //!
-//! All times are on the clock of leases, which goes on while the machine sleeps.
+//! All times use the lease clock, which keeps running while the machine is suspended.
 
 mod descendants;
 mod handle;
@@ -30,15 +33,15 @@ pub(super) use self::handle::{Guard, reap_adopted};
 pub(super) use self::messages::{Background, Task};
 use crate::online::verb::*;
 
-/// The names that these processes have, instead of the binary's: whoever ends all that is called `quorate` is not to
-/// end the guards as well.
+/// The names of the helper processes. They differ from the binary's name so that killing every
+/// process named `quorate` does not also kill the guards.
 const KEEPER: &str = "lock-guard";
 const START: &str = "lock-command";
 
-/// Is given the words behind the name.
+/// The entry point of a helper process. It receives the arguments after the process name.
 type Part = fn(Vec<OsString>) -> Result<Exit, Failure>;
 
-/// What a process of this name does.
+/// Returns the entry point of the helper process with this name, if there is one.
 pub(crate) fn part_of_a_lock(name: &OsStr) -> Option<Part> {
     match name.to_str() {
         Some(KEEPER) => Some(keeper::run),
@@ -47,7 +50,8 @@ pub(crate) fn part_of_a_lock(name: &OsStr) -> Option<Part> {
     }
 }
 
-/// This binary under another name, also if another has taken its place on the disk.
+/// Returns a command that runs this binary under another name, even if the file on disk has been
+/// replaced.
 fn this_binary(name: &str) -> std::process::Command {
     use std::os::unix::process::CommandExt;
 
