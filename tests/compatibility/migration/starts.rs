@@ -139,7 +139,7 @@ fn play(ensemble: &mut Ensemble, (_, first, waits_for, last): Case) {
         None => drop(ensemble.wait_until_all_serve().unwrap()),
     }
     ensemble.spawn(last).unwrap();
-    // The remaining server must also catch up, whether or not it has data.
+    // Start any server that is still down, and wait until all serve.
     ensemble.start().unwrap();
 }
 
