@@ -49,15 +49,15 @@ pub(super) fn vote(ballot: Ballot) -> Vote {
 
 /// # Errors
 ///
-/// The request must not be sent. It may have been put together while its entries were purged, or while this server lost
-/// its leadership and won it again.
+/// The request is inconsistent and must not be sent. This can happen if it was built while its entries were being
+/// purged, or while this server lost and regained leadership.
 pub(super) fn append(request: AppendEntriesRequest<TypeConfig>) -> Result<Append, std::io::Error> {
     check_commit(
         request.leader_commit.map(log_position),
         ballot(&request.vote),
     )
     .map_err(|error| std::io::Error::other(error.0))?;
-    // On the wire an entry's place says its index.
+    // The wire format has no indexes: an entry's index follows from its position.
     let first = request.prev_log_id.map_or(0, |previous| previous.index + 1);
     let entries = (first..)
         .zip(request.entries)
@@ -84,7 +84,7 @@ pub(super) fn append(request: AppendEntriesRequest<TypeConfig>) -> Result<Append
 
 /// # Errors
 ///
-/// [`ServiceError`]: no leader sends such a request.
+/// [`ServiceError`] if the request is one that a correct leader never sends.
 pub(crate) fn append_request(
     append: Append,
 ) -> Result<AppendEntriesRequest<TypeConfig>, ServiceError> {
@@ -115,8 +115,8 @@ pub(crate) fn append_request(
     })
 }
 
-/// A leader commits nothing of later terms than its own. Who follows it may have another entry at that place, and would
-/// apply that.
+/// Rejects a commit position from a later term than the leader's own. A follower may have a different entry at that
+/// index, and would apply it.
 fn check_commit(committed: Option<LogPosition>, leader: Ballot) -> Result<(), ServiceError> {
     match committed {
         Some(committed) if committed.term > leader.term => {
@@ -126,11 +126,11 @@ fn check_commit(committed: Option<LogPosition>, leader: Ballot) -> Result<(), Se
     }
 }
 
-/// The vote of a leader, which has to be a committed one.
+/// Converts a leader's ballot to a vote, which must be committed.
 ///
 /// # Errors
 ///
-/// [`ServiceError`]: it is not.
+/// [`ServiceError`] if the ballot has not won its election.
 pub(crate) fn leader_vote(leader: Ballot) -> Result<Vote, ServiceError> {
     if leader.won {
         Ok(vote(leader))
@@ -157,7 +157,7 @@ pub(crate) fn appended(result: &AppendResult<TypeConfig>) -> Appended {
 ///
 /// # Errors
 ///
-/// No follower sends this response.
+/// The response is one that a correct follower never sends.
 pub(super) fn append_result(
     appended: Appended,
     previous: Option<LogId>,
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_arrive_with_the_indexes_that_they_were_sent_with() {
+    fn append_preserves_entry_indexes_and_rejects_gaps() {
         let sent = append(request(place(3, 8), &[8, 9])).unwrap();
         let received = append_request(sent).unwrap();
         let indexes = received.entries.iter().map(|entry| entry.log_id.index);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_of_a_later_term_than_its_leaders_is_neither_sent_nor_taken() {
+    fn commit_from_a_later_term_is_rejected_by_sender_and_receiver() {
         append(request(place(4, 8), &[8])).unwrap_err();
         let mut sent = append(request(place(3, 8), &[8])).unwrap();
         sent.committed = Some(place(4, 8));

@@ -1,6 +1,7 @@
-//! The events of this server's watches, from the change that fires them to the outboxes.
+//! Delivery of watch events, from the change that fires them to the outboxes.
 //!
-//! Of many events most wait ([`super::pending_events`]) and are given out in turns, with others served in between.
+//! When many events fire, most are queued ([`super::pending_events`]) and delivered in batches, with other work in
+//! between.
 
 use std::slice;
 use std::sync::Arc;
@@ -17,18 +18,18 @@ use super::pending_events::PendingEvents;
 use crate::metrics::Summary;
 use crate::system::threads;
 
-/// So many events are given out under one lock, and with the entries that made them: a few dozen
-/// microseconds' work. Where assertions are on nearly all have to wait for a turn of their own, so that
-/// tests and simulations see what that does.
+/// The number of events delivered under one lock, or while applying the entries that fired them: a few dozen
+/// microseconds of work. With debug assertions nearly all events are deferred, so that tests and simulations exercise
+/// that path.
 pub(super) const EVENTS_AT_ONCE: usize = if cfg!(debug_assertions) { 2 } else { 1_000 };
 
-/// So many events may wait to be given out, at eight bytes each. Beyond that whoever applies an entry
-/// gives them out before it goes on.
+/// The maximum number of pending events, at eight bytes each. Above it, the task that applies an entry delivers them
+/// before it continues.
 const PENDING_EVENTS_MAX: usize = 4_000_000;
 /// The limit for their encoded size, with the same effect.
 const PENDING_BYTES_MAX: usize = 16 << 20;
 
-/// What this server's clients wait for, and what has come of it.
+/// The watches of this server's clients, with their pending events and statistics.
 #[derive(Debug)]
 pub(super) struct Watches {
     pub(super) table: WatchTable,
@@ -36,7 +37,7 @@ pub(super) struct Watches {
     told: WatchersTold,
 }
 
-/// How many clients have been told of each change that somebody watched, and in how many bytes.
+/// The number of clients notified of each watched change, by event type, and the total bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WatchersTold {
     pub(crate) created: Summary,
@@ -69,7 +70,7 @@ impl Watches {
 }
 
 impl Replica {
-    /// What has come of the watches.
+    /// Returns the statistics of fired watches.
     pub(crate) fn watchers_told(&self) -> WatchersTold {
         let watches = self.lock_watches();
         WatchersTold {
@@ -78,7 +79,7 @@ impl Replica {
         }
     }
 
-    /// Notes the events of one command for the connections that watch.
+    /// Queues the events of one command for the watching connections.
     pub(super) fn fire(&self, watches: &mut Watches, zxid: Zxid, changes: &[Change]) {
         if watches.table.watch_count() == 0 {
             return;
@@ -99,11 +100,11 @@ impl Replica {
         }
     }
 
-    /// Puts at most so many events into outboxes, and says whether there are more.
+    /// Moves at most `max` events into outboxes. Returns true if more are pending.
     pub(super) fn deliver(&self, watches: &mut Watches, max: usize) -> bool {
         let pending = &mut watches.pending;
         if pending.count() > 0 {
-            // Who is told of a change reads next.
+            // A notified client usually reads next.
             threads::on_reader();
         }
         let (mut room, bytes_max) = (max, self.overflow_bytes_max());
@@ -127,8 +128,7 @@ impl Replica {
         has_more
     }
 
-    /// Gives out the events that were too many to be given out with the entry that made them, until
-    /// `stop`. Others are served in between.
+    /// Delivers the events that were left pending when their entry was applied, until `stop`. Yields between batches.
     pub(crate) async fn deliver_events(&self, stop: CancellationToken) {
         loop {
             tokio::select! {
@@ -148,7 +148,7 @@ impl Replica {
         has_more
     }
 
-    /// Gives a connection all its pending events.
+    /// Delivers all pending events of one connection.
     pub(super) fn give_events(&self, pending: &mut PendingEvents, number: u64, inner: &mut Inner) {
         let bytes_max = self.overflow_bytes_max();
         pending.give(number, inner, usize::MAX, bytes_max, |acl, inner| {

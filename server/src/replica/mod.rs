@@ -1,13 +1,12 @@
-//! This server's copy of the state, and the one place where it meets the clients of this server.
+//! This server's copy of the state, and the only place where its clients access that state.
 //!
-//! Applying a committed command, firing the watches it touches and answering its origin happen in
-//! one critical section; so do a read, the registration of its watch and its answer. From that
-//! follow read-your-writes, the order of a session's answers, and an event that always precedes an
-//! answer which shows its change. Of many events most wait to be delivered (`pending_events`), and no answer is
-//! given before those of its connection.
+//! Applying a committed command, firing its watches and responding to its client happen in one critical section; so do
+//! a read, the registration of its watch and its response. This guarantees read-your-writes, the order of a session's
+//! responses, and that an event precedes any response that reflects its change. When many events fire, most are queued
+//! (`pending_events`), and a connection receives its queued events before any further response.
 //!
-//! Lock order: state, then watches, then one outbox at a time. Nothing waits under them. Work that holds the state
-//! for long runs on a thread of its own (`long_work`).
+//! Lock order: state, then watches, then one outbox at a time. No code waits while holding these locks. Work that holds
+//! the state for a long time runs on a separate thread (`long_work`).
 
 mod apply;
 pub mod budget;
@@ -60,15 +59,14 @@ use handshake_facts::HandshakeFacts;
 use kv::Kv;
 use responder::Responder;
 
-/// So many watches of a connection that has ended are forgotten under one lock: about a millisecond's
-/// work.
+/// How many watches of a closed connection are removed under one lock: about a millisecond of work.
 const FORGOTTEN_AT_ONCE: usize = 2_000;
 
-/// How long one connection's answers may keep others from the state and from their thread: the rest is
-/// parked, and follows when others have had their turn. Most batches take a tenth of it.
+/// How long one connection's responses may hold the state lock and the thread. The remaining responses are parked until
+/// other connections have had a turn. Most batches take a tenth of this.
 const TURN_MAX_US: u64 = 1_000;
 
-/// What a contender takes in the lock index, on average over shared and distinct locks.
+/// The memory that a contender takes in the lock index, averaged over shared and distinct locks.
 pub(crate) const CONTENDER_BYTES: u64 = 1 << 10;
 /// The lock index always has capacity for this many contenders. Dropping a smaller index would gain too little.
 pub(crate) const CONTENDERS_KEPT: usize = 1_000;
@@ -85,13 +83,12 @@ pub(crate) struct CommittedEntry {
     pub(crate) configuration: Option<Configuration>,
 }
 
-/// What became of the commands that this server's connections have proposed, of one
-/// `Replica::apply_entries`.
+/// The outcome of one `Replica::apply_entries` call for the commands that this server's connections proposed.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// They had their turn, and whoever waited has been answered.
+    /// Commands that were applied in sequence. Any waiting client has been answered.
     pub applied: Vec<Origin>,
-    /// They were not the next of their connection, and have changed nothing.
+    /// Commands that were out of sequence for their connection and had no effect.
     pub void: Vec<Origin>,
 }
 
@@ -111,29 +108,29 @@ pub struct Replica {
     pause: Arc<Pause>,
     handshake_facts: HandshakeFacts,
     watches: Mutex<Watches>,
-    /// Whether events are pending for anybody, for those who have no other need of the watches. Becomes true
-    /// under the state's lock only.
+    /// Whether any connection has pending events, readable without locking the watches. Set to true only under the
+    /// state lock.
     has_pending_events: AtomicBool,
-    /// Wakes who gives them out.
+    /// Wakes the task that delivers pending events.
     events_pending: Notify,
     outboxes: DashMap<u64, Arc<Outbox>>,
     /// The limit for the overflow of all outboxes together.
     overflow_bytes_max: AtomicUsize,
-    /// Room for lists of children that are made in turns.
+    /// Limits the number of child lists that are being built incrementally.
     listings: Arc<Semaphore>,
-    /// Locked under the state's lock only.
+    /// Locked only while holding the state lock.
     checkpoints: Mutex<Checkpoints>,
     sessions: Arc<SessionTracker>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
-    /// Wakes those who wait for a zxid to be applied.
+    /// Wakes tasks that wait for a zxid to be applied.
     applied: Notify,
     witness: Option<Arc<dyn Witness>>,
     audit: AuditLog,
     locks: Arc<Locks>,
     extensions: Extensions,
     kv: Kv,
-    /// The number of the connection that commands of the key-value store come from in this run.
+    /// The connection number that key-value commands carry during this run of the server.
     kv_connection: u64,
     applying: watch::Sender<memory::Applying>,
     pub(crate) affordable: memory::Affordable,
@@ -187,13 +184,13 @@ impl Replica {
         }
     }
 
-    /// Has what this server's clients change recorded.
+    /// Records the changes made by this server's clients in `audit`.
     #[must_use]
     pub(crate) fn with_audit(self, audit: AuditLog) -> Self {
         Self { audit, ..self }
     }
 
-    /// Has those answered who wait for commands of the key-value store from this connection.
+    /// Sets the connection number of the key-value commands whose waiters this replica answers.
     #[must_use]
     pub(crate) fn with_kv_connection(self, kv_connection: u64) -> Self {
         Self {
@@ -228,14 +225,13 @@ impl Replica {
         self.read_state().last_zxid()
     }
 
-    /// An immutable view of the state as it is now, for a snapshot.
+    /// Returns an immutable view of the current state, for a snapshot.
     pub fn view(&self) -> StateView {
         self.read_state().view()
     }
 
-    /// Puts another state in place of this one: a snapshot from another server. Connections end, as
-    /// what happened between the two states was not seen here: clients come back, and their watches
-    /// are compared with the new state then.
+    /// Replaces the state with a snapshot from another server. Connections are closed, because this server has not seen
+    /// the changes between the two states. When clients reconnect, their watches are compared with the new state.
     pub fn replace(&self, state: State) {
         self.replace_with(|_| state);
     }
@@ -275,15 +271,15 @@ impl Replica {
         connections.filter(|outbox| !outbox.lock().may_be_probe)
     }
 
-    /// Ends all connections that have requested a session, without sending anything more.
+    /// Closes all connections that have requested a session, without sending anything more.
     pub(crate) fn cut_all(&self, reason: Disconnect) {
         for outbox in self.client_connections() {
             outbox.cut(reason);
         }
     }
 
-    /// Ends all connections with sessions of the ensemble, or all with sessions for reading without
-    /// a majority.
+    /// Closes the connections with read-only sessions (served without a quorum) if `read_only` is true, and those with
+    /// regular sessions otherwise.
     pub(crate) fn cut_sessions(&self, read_only: bool, reason: Disconnect) {
         for outbox in self.client_connections() {
             if outbox.lock().is_read_only() == read_only {
@@ -292,7 +288,8 @@ impl Replica {
         }
     }
 
-    /// Ends the connections with a request that has waited too long for the log or for the leader. `limit` gets the session timeout.
+    /// Closes connections with a request that has waited too long for the log or the leader. `limit` maps the session
+    /// timeout to the longest allowed wait.
     pub(crate) fn cut_overdue(&self, limit: impl Fn(Duration) -> Duration, reason: Disconnect) {
         let now_us = self.clock.monotonic_us();
         for outbox in self.client_connections() {
@@ -308,7 +305,7 @@ impl Replica {
         }
     }
 
-    /// Ends these connections without sending anything more.
+    /// Closes the given connections without sending anything more.
     pub(crate) fn cut_those(&self, numbers: &[u64], reason: Disconnect) {
         for number in numbers {
             if let Some(outbox) = self.outboxes.get(number) {
@@ -317,7 +314,7 @@ impl Replica {
         }
     }
 
-    /// Changes the state as no entry of the log says.
+    /// Changes the state without a log entry, to simulate divergence.
     #[cfg(test)]
     pub(crate) fn corrupt(&self) {
         let mut state = self.state.write();
@@ -330,24 +327,24 @@ impl Replica {
         state.configure(zxid, &wrong);
     }
 
-    /// The digests of the state at the last checkpoints, and as it is now.
+    /// Returns the digests of the state at the recent checkpoints and at the current zxid.
     pub fn digests(&self) -> Digests {
         let state = self.read_state();
         let now = (state.last_zxid(), state.digest());
         self.checkpoints.lock().iter().chain([now]).collect()
     }
 
-    /// Looks into the state, for status pages and timers.
+    /// Calls `look` with the state locked, for status pages and timers.
     pub fn inspect<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look(&self.read_state())
     }
 
-    /// Looks into the watches, for status pages.
+    /// Calls `look` with the watch table locked, for status pages.
     pub(crate) fn inspect_watches<T>(&self, look: impl FnOnce(&WatchTable) -> T) -> T {
         look(&self.lock_watches().table)
     }
 
-    /// Waits until `zxid` has been applied here, at most for `patience`. Cancel safe.
+    /// Waits until `zxid` has been applied here. Returns false if the timeout `patience` elapses first. Cancel safe.
     pub(crate) async fn wait_applied(&self, zxid: Zxid, patience: Duration) -> bool {
         tokio::time::timeout(patience, self.reach(zxid))
             .await
@@ -368,7 +365,7 @@ impl Replica {
         self.when(|| !self.inspect(is_as_it_was)).await;
     }
 
-    /// Waits for what only applying can bring about.
+    /// Waits for a condition that only applying entries can make true.
     async fn when(&self, is_so: impl Fn() -> bool) {
         loop {
             self.pause.over().await;
@@ -386,12 +383,12 @@ impl Replica {
         self.outboxes.insert(outbox.number(), outbox);
     }
 
-    /// Forgets a connection that has ended, and its watches.
+    /// Removes a closed connection and its watches.
     pub(crate) fn unregister(&self, number: u64) {
         if let Some((_, outbox)) = self.outboxes.remove(&number) {
             outbox.lock().discard();
         }
-        // Nobody hears of those that are left between two turns: the outbox is gone.
+        // Watches that remain between two batches notify no client, because the outbox is gone.
         loop {
             let mut watches = self.lock_watches();
             watches.pending.forget(number);
@@ -407,7 +404,7 @@ impl Replica {
         self.outboxes.contains_key(&number)
     }
 
-    /// Every connection, in the order of their numbers.
+    /// Returns all connections, ordered by number.
     pub fn connections(&self) -> BTreeMap<u64, Arc<Outbox>> {
         self.outboxes
             .iter()
@@ -419,12 +416,10 @@ impl Replica {
         self.outboxes.len()
     }
 
-    /// Answers requests of one connection in their order, or parks them behind what it is still
-    /// waiting for. Those that were parked, for want of room or time, come first; the connection calls again
-    /// for as long as there are any that could be given.
+    /// Answers one connection's requests in order, or parks them behind its outstanding requests. Responses that were
+    /// parked for lack of capacity or time go first; the connection calls this again as long as any of them are ready.
     pub fn answer(&self, outbox: &Outbox, requests: &mut Vec<LocalReply>) {
-        // A parked answer may touch watches; those that come to be parked from here on wait for the
-        // next time.
+        // A parked response may touch watches. Responses that are parked after this check wait for the next call.
         let has_ready = outbox.lock().has_ready_reply();
         if requests.is_empty() && !has_ready {
             return;
@@ -467,7 +462,7 @@ impl Replica {
         self.metrics.add(&tally);
     }
 
-    /// Gives a deferred reply that has turned out to be this one, as [`Replica::confirm`].
+    /// Replaces the contents of a deferred reply with `request`, then sends it like [`Replica::confirm`].
     pub fn settle(&self, reply: &ReplyHandle, request: LocalRequest) {
         let mut inner = reply.outbox.lock();
         inner.pending.replace(reply.ticket, request);
@@ -485,7 +480,7 @@ impl Replica {
         self.when(|| !has_writes()).await;
     }
 
-    /// Gives a reply that was deferred, and those behind it, as soon as those before it are given.
+    /// Sends a deferred reply, and the replies behind it, as soon as all earlier replies have been sent.
     pub fn confirm(&self, ReplyHandle { outbox, ticket }: &ReplyHandle) {
         let mut tally = Tally::default();
         let state = self.read_state();
@@ -502,7 +497,7 @@ impl Replica {
         self.metrics.add(&tally);
     }
 
-    /// Changes what the connection has proved, which decides what it hears of from now on.
+    /// Sets the connection's authenticated identities, which determine the events it may receive from now on.
     pub(crate) fn set_identities(&self, outbox: &Outbox, identities: Arc<[Id]>) {
         let mut watches = self.lock_watches();
         let mut inner = outbox.lock();
@@ -512,8 +507,8 @@ impl Replica {
         self.limit_overflow(outbox);
     }
 
-    /// Has one connection's answers given, once it has its pending events. Without `watches`
-    /// there must be none.
+    /// Delivers a connection's pending events, then returns its responder. If `watches` is `None`, the connection must
+    /// have no pending events.
     fn responder<'a>(
         &'a self,
         state: &'a State,
@@ -544,8 +539,7 @@ impl Replica {
         self.skip_acl || permits(acl, Perms::READ, inner.identities())
     }
 
-    /// Whether an event that stands for changes nobody watched may be sent: the znode is gone, or
-    /// its ACL allows a read.
+    /// Whether an event for a change that the client missed may be sent: the znode is gone, or its ACL allows a read.
     fn may_hear(&self, state: &State, path: &str, identities: &[Id]) -> bool {
         self.skip_acl
             || state

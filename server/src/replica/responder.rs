@@ -1,4 +1,4 @@
-//! One connection's turn at the state: its answers are made here.
+//! Builds one connection's responses while the state is locked.
 
 use std::sync::Arc;
 
@@ -21,19 +21,19 @@ use crate::replica::outbox::{
 };
 use crate::traffic::targets::paths_of_query;
 
-/// Paths one connection may watch. At some 300 bytes each that is a third of a gigabyte; a client
-/// that wants more is disconnected rather than told a lie about what it watches.
+/// The maximum number of paths that one connection may watch. At about 300 bytes each, that is a third of a gigabyte. A
+/// client that exceeds it is disconnected, so that it never relies on a watch that was not set.
 const WATCHES_PER_CONNECTION_MAX: usize = 1_000_000;
 
-/// How long those paths may be together: a hundred bytes each, which is more than paths are. Any string
-/// can be watched, one of a megabyte as well.
+/// The maximum total length of those paths: 100 bytes each, more than a typical path. The limit is needed because any
+/// string can be watched, even one of a megabyte.
 const WATCHED_BYTES_PER_CONNECTION_MAX: usize = 100 * WATCHES_PER_CONNECTION_MAX;
 
-/// One connection's turn: what its answers are made from, all of it locked.
+/// The locked data from which one connection's responses are built.
 pub(super) struct Responder<'a> {
     pub(super) replica: &'a Replica,
     pub(super) state: &'a State,
-    /// `None` where no answer touches them.
+    /// `None` if no response touches watches.
     pub(super) watches: Option<&'a mut WatchTable>,
     pub(super) number: u64,
     pub(super) inner: MutexGuard<'a, Inner>,
@@ -42,7 +42,7 @@ pub(super) struct Responder<'a> {
 }
 
 impl Responder<'_> {
-    /// Gives the answer to the write, or to the handshake, that the connection waits for first.
+    /// Sends the response to the write or handshake at the head of the connection's queue.
     pub(super) fn give_reply(&mut self, zxid: Zxid, reply: Reply) {
         let (inner, now_us) = (&mut *self.inner, self.now_us);
         match (inner.pending.pop(), reply) {
@@ -56,13 +56,13 @@ impl Responder<'_> {
                 inner.note_unsent_write(since_us);
                 self.tally.on_update(op, latency_us, bytes);
             }
-            // Answers come in the order of proposals, so this is a connection whose session was
-            // taken away in between; it must not hear an answer meant for another request.
+            // Replies arrive in proposal order, so this connection has lost its session in the meantime. It must not
+            // receive a response meant for another request.
             _ => inner.end_with(End::AtOnce(Disconnect::SessionMoved)),
         }
     }
 
-    /// Gives the answers behind the one that was just given, up to one that has to wait.
+    /// Sends the queued responses, up to the first one that has to wait.
     pub(super) fn give_ready_replies(&mut self) {
         while let Some(local) = self.inner.pop_ready_or_park() {
             if !self.give_or_put_back(local, |inner| !inner.pending.has_writes()) {
@@ -71,17 +71,17 @@ impl Responder<'_> {
         }
     }
 
-    /// Gives one answer whose turn has come, or puts it back if there is no room for it, or if it takes
-    /// another turn. Returns whether it was given.
+    /// Sends the next response, or requeues it if there is no capacity or it needs another turn. Returns true if it was
+    /// sent.
     ///
-    /// The answer must be new or parked. A write behind such an answer has not been proposed, so the answer can wait.
+    /// The response must be new or parked. No write behind such a response has been proposed, so it can wait.
     pub(super) fn give(&mut self, local: LocalReply) -> bool {
         self.give_or_put_back(local, |_| true)
     }
 
     fn give_or_put_back(&mut self, local: LocalReply, can_wait: fn(&Inner) -> bool) -> bool {
         let mut listed = None;
-        // Read once, so that no large answer that can wait becomes overflow.
+        // Read the flag once, so that a large response that can wait never becomes overflow.
         let is_short = self.inner.is_short();
         let waits = local.request.may_be_large()
             && (is_short && can_wait(&self.inner) && self.bytes_of(&local) > SMALL_REPLY_BYTES
@@ -100,8 +100,8 @@ impl Responder<'_> {
         true
     }
 
-    /// Takes a turn at a long list of children, if this asks for one. Returns it once it is whole, with its parent's
-    /// stat; until then the outbox keeps it.
+    /// Builds the next part of a long child list, if `local` requests one. Returns the list and the parent's stat once
+    /// it is complete; until then the outbox stores the partial list.
     fn list_some(&mut self, local: &LocalReply) -> Option<(Box<Listing>, Stat)> {
         let begun = self.inner.listing.take();
         let LocalRequest::Read {
@@ -126,7 +126,7 @@ impl Responder<'_> {
                 Box::new(Listing::new(&parent, room.ok()?))
             }
         };
-        // A list that is too large is left to the read in one turn, which rejects it without copying the names.
+        // An oversized list falls back to the ordinary read, which rejects it without copying the names.
         let bytes_max = self.replica.extensions.answer_bytes_max();
         if listing.add(self.state, path, max, bytes_max)? {
             return Some((listing, parent));
@@ -135,7 +135,7 @@ impl Responder<'_> {
         None
     }
 
-    /// Who asks; `None` without a session.
+    /// Returns the credentials for the read, or `None` without a session.
     fn reader<'a>(&self, local: &'a LocalReply) -> Option<Reader<'a>> {
         Some(Reader {
             identities: &local.identities,
@@ -144,7 +144,7 @@ impl Responder<'_> {
         })
     }
 
-    /// How long the answer to a read is, about.
+    /// Estimates the size of the response to a read.
     fn bytes_of(&self, local: &LocalReply) -> usize {
         let (LocalRequest::Read { query, .. }, Some(reader)) = (&local.request, self.reader(local))
         else {
@@ -155,7 +155,7 @@ impl Responder<'_> {
         answer.map_or(0, |answer| response_bytes(&answer))
     }
 
-    /// Gives one answer whose turn has come, however long it is, and returns its length.
+    /// Sends the next response regardless of its size, and returns its length in bytes.
     fn give_now(&mut self, local: LocalReply, listed: Option<(Box<Listing>, Stat)>) -> usize {
         let inner = &mut *self.inner;
         if local.request.touches_watches()
@@ -174,7 +174,7 @@ impl Responder<'_> {
         };
         let bytes = match local.request {
             LocalRequest::Known(response) => {
-                // ZooKeeper answers auth with zxid 0, which no client takes for news.
+                // ZooKeeper answers auth with zxid 0, which never advances a client's last seen zxid.
                 let zxid = match local.op {
                     Some(OpCode::Auth | OpCode::Sasl) => Zxid::ZERO,
                     _ => zxid,
@@ -197,7 +197,7 @@ impl Responder<'_> {
             }
             LocalRequest::Refused(error) => inner.push_reply(xid, zxid, Err(error)),
             LocalRequest::RefusedFinally(error, reason) => {
-                // As above: it is only said to those who are yet to authenticate.
+                // Zxid 0 as above: only clients that have not yet authenticated get this response.
                 let bytes = match local.op {
                     Some(OpCode::Sasl) => inner.push_sasl_refusal(xid, error),
                     _ => inner.push_reply(xid, Zxid::ZERO, Err(error)),
@@ -298,7 +298,7 @@ impl Responder<'_> {
         }
     }
 
-    /// Brings back what the client watched, and tells it what it has missed.
+    /// Restores the client's watches and sends events for the changes it missed.
     fn rearm(&mut self, request: &SetWatches2) {
         let Some(watches) = &mut self.watches else {
             return;
@@ -339,7 +339,7 @@ pub(super) fn response_bytes(response: &Response<'_>) -> usize {
     }
 }
 
-/// A multi that has failed has an error in place of each result.
+/// A failed multi has an error in place of each result.
 fn has_succeeded(result: &Result<Response<'_>, OpError>) -> bool {
     match result {
         Ok(Response::Multi(results)) => !matches!(results.first(), Some(MultiResult::Error(_))),
@@ -347,7 +347,7 @@ fn has_succeeded(result: &Result<Response<'_>, OpError>) -> bool {
     }
 }
 
-/// Queues the answer to a write, and returns its length in bytes.
+/// Queues the response to a write, and returns its length in bytes.
 fn reply_write(
     inner: &mut Inner,
     xid: Xid,
@@ -393,9 +393,8 @@ fn greet(inner: &mut Inner, grant: Option<&SessionGrant>, read_only: Option<bool
     }
 }
 
-/// Registers the watch of a read that asked for one. A read that failed leaves none, but for exists
-/// on a znode that is not there, whose watch waits for it.
-/// `answer` is `None` where only its success is known.
+/// Registers the watch that a read requested. A failed read sets no watch, except for `exists` on a missing znode,
+/// which watches for its creation. `answer` is `Ok(None)` if the read succeeded but its response is not available.
 fn leave_watch(
     watches: &mut WatchTable,
     number: u64,
@@ -410,7 +409,7 @@ fn leave_watch(
         (Query::GetChildren { path } | Query::GetChildren2 { path }, Ok(_)) => {
             watches.add(number, path, WatchKind::Child);
         }
-        // Only the last of these pages leaves one.
+        // Only the last page sets a watch.
         (_, Ok(Some(Response::Paginated(page)))) if page.next != Paginated::END => {}
         (Query::Extended(list), Ok(_)) => watches.add(number, list.path(), WatchKind::Child),
         (Query::MultiRead(ops), Ok(Some(Response::Multi(results)))) => {

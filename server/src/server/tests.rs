@@ -1,4 +1,4 @@
-//! Ensembles within one process, where a test can reach what no client can.
+//! Tests of in-process ensembles, which can access internals that clients cannot.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -22,7 +22,7 @@ use crate::raft::leadership::Leadership;
 use crate::replica::outbox::OutOfService;
 use crate::server::environment::Environment;
 
-/// For anything that must come about in the end, on a machine that has other things to do.
+/// The timeout for conditions that must eventually hold, generous enough for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn config(folder: &Path, id: usize, members: &str) -> Config {
@@ -41,7 +41,7 @@ fn config(folder: &Path, id: usize, members: &str) -> Config {
         .0
 }
 
-/// Three servers that serve.
+/// Starts three servers and waits until they are ready.
 async fn three() -> (TempDir, Vec<Server>) {
     three_linked(&Links::default()).await
 }
@@ -87,7 +87,7 @@ async fn leader(servers: &[Server]) -> usize {
     until("a leader", || servers.iter().position(leads)).await
 }
 
-/// An entry of the log that changes nothing.
+/// Proposes a log entry that changes nothing.
 async fn write(server: &Server) {
     let Leadership::Mine { term } = server.consensus().leadership() else {
         return;
@@ -116,7 +116,7 @@ async fn word(address: SocketAddr, word: &[u8; 4]) -> String {
     text
 }
 
-/// As in Kubernetes, where the file of a volume changes under a server.
+/// Mimics Kubernetes, where a file in a mounted volume changes while the server runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ensemble_grows_by_a_changed_file_without_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -129,7 +129,7 @@ async fn an_ensemble_grows_by_a_changed_file_without_a_restart() {
     let first = Server::start(config(folder.path(), 1, &named)).await;
     let first = first.expect("it starts");
     first.ready().await;
-    // It goes on by itself while the others are not there.
+    // The first server continues on its own until its peers have started.
     std::fs::write(&file, lines.concat()).expect("a file");
     let others = (2..=3).map(|id| Server::start(config(folder.path(), id, &lines.concat())));
     let others = futures_util::future::join_all(others).await;
@@ -142,9 +142,9 @@ async fn an_ensemble_grows_by_a_changed_file_without_a_restart() {
     .await;
 }
 
-/// Its Raft library takes itself for the leader until it hears of the next one.
+/// The old leader's Raft library still considers itself the leader until it learns of a successor.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_is_called_one_by_nobody_and_ends_no_session() {
+async fn partitioned_leader_stops_reporting_leadership_and_expires_no_session() {
     const TIMEOUT_MS: i32 = 2_000;
     let links = Links::severable();
     let (_folder, servers) = three_linked(&links).await;
@@ -187,7 +187,7 @@ async fn a_leader_that_is_cut_off_is_called_one_by_nobody_and_ends_no_session() 
     assert!(!known.contains("zk_quorate_term"), "{known}");
 
     let deadline_ms = services.sessions.deadlines()[0].0;
-    // Two ticks more than any session may live.
+    // Wait until more than two ticks after the session's deadline.
     until("its end by the old leader's clock", || {
         (services.clock.monotonic_ms() > deadline_ms + 600).then_some(())
     })
@@ -213,10 +213,10 @@ async fn the_leader_finds_a_broken_link_between_its_followers_until_it_heals() {
     until("the finding to go", || (!is_blamed()).then_some(())).await;
 }
 
-/// The state of one server is changed behind the log's back: that one stops serving, nobody else.
+/// Corrupts one server's state without a log entry, and checks that only that server stops serving.
 async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     let (_folder, servers) = three().await;
-    // A comparison finds nothing while nothing is wrong.
+    // Digest comparison finds no mismatch while the states agree.
     write(&servers[leader(&servers).await]).await;
     sleep(Duration::from_secs(4)).await;
     for server in &servers {
@@ -226,7 +226,7 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
     let leads = leader(&servers).await;
     let wrong = pick(leads);
     servers[wrong].node.replica.corrupt();
-    // Enough to pass a checkpoint while more are written, or one and then silence.
+    // Write either enough to pass a checkpoint under load, or a single entry followed by idleness.
     let writes = if many { 5000 } else { 1 };
     for _ in 0..writes {
         write(&servers[leads]).await;
@@ -268,7 +268,7 @@ async fn one_differs(pick: impl Fn(usize) -> usize, many: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_whose_state_differs_stops_serving_when_all_is_quiet() {
+async fn diverged_follower_stops_serving_while_idle() {
     one_differs(|leads| (leads + 1) % 3, false).await;
 }
 
@@ -277,7 +277,7 @@ async fn a_follower_whose_state_differs_stops_serving_at_the_next_checkpoint() {
     one_differs(|leads| (leads + 1) % 3, true).await;
 }
 
-/// With one of three voters missing, nothing says which of the other two is right.
+/// With one of three voters down, the other two cannot determine whose state is correct.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_whose_states_differ_without_a_majority_stop_until_one_is_confirmed() {
     let (_folder, mut servers) = three().await;

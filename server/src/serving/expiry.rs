@@ -1,7 +1,7 @@
 //! The leader's tasks that expire sessions, and clean up containers and TTL znodes.
 //!
-//! Expiry and clean-up are only proposed here. Applying the entry decides, by the state at that
-//! point.
+//! These tasks only propose expiry and clean-up. The decision is made when the entry is applied,
+//! based on the state at that point.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::replica::session_tracker::{Overdue, SessionHeartbeat};
 /// Paths in one clean-up entry. `State::reapable` bounds their bytes.
 const REAPED_PER_ENTRY: usize = 1000;
 
-/// The heartbeat is told if the proposed expiry of its session is rejected.
+/// Notifies the heartbeat if the proposed expiry of its session is rejected.
 impl OnRejection for SessionHeartbeat {
     fn on_rejection(&self) {
         self.cancel_expiry();
@@ -35,7 +35,7 @@ pub(crate) async fn expire_sessions(server: Arc<Node>, stop: CancellationToken) 
         ..
     } = &*server;
     let tick_ms = u64::from(server.config.tick_ms);
-    // The term in which this server leads, and the last one in which it has.
+    // The term that this server currently leads, and the last term that it led.
     let (mut led, mut last_led) = (None, None);
     let (mut looked_ms, mut unpaused_ms) = (clock.monotonic_ms(), replica.unpaused_ms());
     let mut due_ms = None;
@@ -71,7 +71,7 @@ pub(crate) async fn expire_sessions(server: Arc<Node>, stop: CancellationToken) 
             sessions.grant_grace(now_ms);
             led = Some(term);
         }
-        // What it has proposed in the same term may yet get into the log.
+        // Proposals from the same term may still reach the log, so forget them only in a new term.
         if last_led != led {
             sessions.forget_proposals();
             last_led = led;
@@ -80,7 +80,7 @@ pub(crate) async fn expire_sessions(server: Arc<Node>, stop: CancellationToken) 
             continue;
         }
         if server.membership.others_could_be_an_ensemble() {
-            // Sessions cannot be active while nobody is served.
+            // Clients cannot keep their sessions alive while no clients are served.
             sessions.grant_grace(now_ms);
             continue;
         }

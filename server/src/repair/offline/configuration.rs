@@ -1,6 +1,6 @@
-//! Whether a `zoo.cfg` is good: what a start would say of it, without a start.
+//! Validates a `zoo.cfg`: reports the errors and warnings of a startup without starting a server.
 //!
-//! Nothing is written, and nothing is opened that a server has for itself, so one may be running.
+//! The check writes nothing and opens nothing that a server holds exclusively, so a server may be running.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,20 +23,21 @@ use crate::security::tls::{HttpTls, ServerTls};
 use crate::storage::DataDir;
 use crate::storage::file::is_on_one_disk;
 
-/// How long all names together may take to be resolved.
+/// The total time allowed for resolving all host names.
 const NAMES_LIMIT: Duration = Duration::from_secs(5);
 
-/// The findings.
+/// The result of a configuration check.
 #[derive(Clone, Debug, Serialize)]
 pub struct Verdict {
     pub file: PathBuf,
-    /// Why a server would not start with it. A start, too, names the first reason only.
+    /// Why a server would fail to start. As at startup, only the first error is reported.
     pub error: Option<String>,
-    /// What a server would warn of, or miss later.
+    /// Warnings that a server would log, and problems that it would run into later.
     pub warnings: Vec<String>,
 }
 
-/// Checks a `zoo.cfg` and the files that it names, with the flags and variables of a server. Also returns the settings, if they could be loaded.
+/// Checks a `zoo.cfg` and the files that it names, applying the overrides from flags and environment variables. Also
+/// returns the settings, if they could be loaded.
 pub fn check(file: &Path, overrides: &[Override]) -> (Verdict, Option<Config>) {
     let mut verdict = Verdict {
         file: file.to_owned(),
@@ -135,7 +136,7 @@ fn misplaced_archive(config: &Config, archive: &Path) -> Option<String> {
     ))
 }
 
-/// Directories that the server could not create, because a file is in the way.
+/// Reports directories that the server could not create because a file is in the way.
 fn blocked_directories(config: &Config) -> impl Iterator<Item = String> {
     let audit = config.authentication.audit.as_ref();
     let audit = audit.and_then(|audit| audit.file.as_deref()?.parent());
@@ -152,13 +153,13 @@ fn blocked_directories(config: &Config) -> impl Iterator<Item = String> {
     })
 }
 
-/// The error of a server that lists only itself, and has data of a larger ensemble.
+/// Returns the startup error of a server that lists only itself but has the data of a larger ensemble.
 fn refused_lone_start(config: &Config) -> Option<FormationError> {
     let rules = MemberRules::new(config);
     if config.members.len() > 1 || !DataDir::is_used(&config.data_dir) {
         return None;
     }
-    // Files that are in use or unreadable are reported by the check of the data.
+    // The data check reports files that are in use or unreadable.
     let folders = Folders::lock(&config.data_dir, &config.log_dir).ok()?;
     if folders.is_joining().ok()? || folders.dir.check_server(config.server_id.into()).is_err() {
         return None;
@@ -176,11 +177,11 @@ fn refused_lone_start(config: &Config) -> Option<FormationError> {
 
 const ADMIN_PORT: &str = "admin.serverPort";
 
-/// Where a server would listen.
+/// An address that the server would listen on.
 struct Port {
     key: String,
     address: SocketAddr,
-    /// Without it a server does not start. For others it waits.
+    /// Whether startup fails without this port. The server retries binding the other ports.
     is_needed: bool,
 }
 
@@ -224,7 +225,7 @@ fn ports(config: &Config, names: &BTreeMap<String, Vec<IpAddr>>) -> Vec<Port> {
     ports
 }
 
-/// Ports that two keys ask for.
+/// Reports ports that two keys both use. The flag is true if the clash prevents startup.
 fn clashes(ports: &[Port]) -> impl Iterator<Item = (bool, String)> {
     let pairs = ports
         .iter()
@@ -240,14 +241,15 @@ fn clashes(ports: &[Port]) -> impl Iterator<Item = (bool, String)> {
                 other.key,
                 a.port()
             );
-            // The admin port opens first, so it takes the address from the other.
+            // The admin port is bound first, so it takes the address from the other port.
             let blocks = |it: &Port| it.is_needed || it.key == ADMIN_PORT;
             (blocks(one) && blocks(other), what)
         })
     })
 }
 
-/// Only a warning, because a service manager can grant the capability. UDP has the same rule, and leaves the TCP port free.
+/// Reports a privileged port that this user cannot bind. This is only a warning, because a service manager can grant
+/// the capability. The probe uses UDP, which has the same restriction and leaves the TCP port free.
 fn privileged(port: &Port) -> Option<String> {
     let error = UdpSocket::bind(port.address).err()?;
     (error.kind() == io::ErrorKind::PermissionDenied).then(|| {
@@ -259,9 +261,10 @@ fn privileged(port: &Port) -> Option<String> {
     })
 }
 
-/// An address that this machine does not have. No port is taken that anybody wants.
+/// Reports an address that does not belong to this machine. The probe binds an ephemeral port, so it cannot block a
+/// server.
 fn not_ours(port: &Port) -> Option<(bool, String)> {
-    // Where other servers connect, there may be address translation.
+    // Peer addresses may be behind NAT.
     if port.key.starts_with("server.") {
         return None;
     }
@@ -273,7 +276,7 @@ fn not_ours(port: &Port) -> Option<(bool, String)> {
     })
 }
 
-/// All names in `server.N` lines, with what they stand for as far as that is found out in time.
+/// Resolves the host names in `server.N` lines. A name that does not resolve in time has no addresses.
 fn addresses_of_names(config: &Config) -> BTreeMap<String, Vec<IpAddr>> {
     let addresses = config.members.iter().flat_map(|member| &member.addresses);
     let mut names: BTreeMap<String, Vec<IpAddr>> = addresses
@@ -282,7 +285,7 @@ fn addresses_of_names(config: &Config) -> BTreeMap<String, Vec<IpAddr>> {
     let (found, answers) = mpsc::channel();
     for name in names.keys().cloned() {
         let found = found.clone();
-        // It may take longer than anybody wants to wait.
+        // A lookup has no timeout of its own, so it runs on a detached thread.
         std::thread::spawn(move || {
             let addresses = (name.as_str(), 0).to_socket_addrs();
             let addresses = addresses.map(|all| all.map(|address| address.ip()).collect());
@@ -321,7 +324,7 @@ mod tests {
 
     use super::{Verdict, check};
 
-    /// Of an ordinary file with these lines as well.
+    /// Checks a minimal valid configuration with `lines` appended.
     fn verdict(lines: &str) -> Verdict {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
@@ -337,7 +340,7 @@ mod tests {
         "initLimit=5\nsyncLimit=2\nserver.2=127.0.0.1:24101:1\nserver.3=127.0.0.1:24102:1\n";
 
     #[test]
-    fn what_keeps_a_server_from_starting_is_an_error() {
+    fn problems_that_prevent_startup_are_errors() {
         assert_eq!(verdict("").error, None);
         for (lines, words) in [
             ("tickTime=soon\n", "is not a whole number"),
@@ -366,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_would_miss_later_is_a_warning() {
+    fn problems_that_allow_startup_are_warnings() {
         let folder = "quorate.backupDir=/nowhere/at/all\n";
         let nobody = format!("{THREE}server.1=127.0.0.1:24104:1\nserver.4=nobody.invalid:1:1\n");
         for (lines, words) in [

@@ -1,6 +1,6 @@
-//! Disks that can only be read, so that a server's files stay as they are.
+//! Read-only disks, which guarantee that a server's files are not modified.
 //!
-//! They hide temporary files: a start would remove them, and their contents do not count.
+//! Temporary files are hidden, because startup would remove them and ignore their contents.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,20 +18,21 @@ pub(crate) enum ReadOnly {
     /// The operating system's files, opened for reading only, as there may be no permission to
     /// write.
     Real,
-    /// Another disk.
+    /// A read-only view of another disk.
     Of(Arc<dyn Disk>),
-    /// One folder of parts of files, by their names: what a running server has written so far, or what a backup holds.
+    /// A single virtual directory of file ranges, keyed by name: the data that a running server has written so far, or
+    /// the contents of a backup.
     Parts(PathBuf, BTreeMap<String, Part>),
 }
 
-/// One range of an open file, and zeros after it, which count as a whole file.
+/// A range of an open file, padded with zeros and presented as a whole file.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) file: Arc<dyn File>,
     pub(crate) start: u64,
     /// The length of the range.
     pub(crate) stored: u64,
-    /// The length with the zeros.
+    /// The length including the padding.
     pub(crate) length: u64,
 }
 

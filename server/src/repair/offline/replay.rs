@@ -1,7 +1,7 @@
-//! Replays entries on states, as a start does, to check snapshots against the log.
+//! Replays log entries as startup does, to check snapshots against the log.
 //!
-//! The entries between two snapshots must lead from the one's state to the other's, and every state
-//! on the way must be sound.
+//! Applying the entries between two snapshots to the older one must produce the newer one, and every intermediate state
+//! must be consistent.
 
 use quorate_state::State;
 
@@ -11,7 +11,8 @@ use super::contents::Unreadable;
 use crate::raft::snapshot_io;
 use crate::storage::log::{EntryId, LogEntry, LogState};
 
-/// The first entry of a log that a snapshot up to `applied` has overruled: a start drops it and those after it.
+/// Returns the index of the first entry that conflicts with a snapshot up to `applied`. Startup discards that entry and
+/// all later ones.
 pub(crate) fn overruled_from(
     log: &LogState,
     entries: &[LogEntry],

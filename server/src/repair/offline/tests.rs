@@ -1,4 +1,4 @@
-//! Sound and damaged directories, on a disk in memory and a real one.
+//! Tests of offline checks and merges, with intact and damaged directories, in memory and on disk.
 
 use bytes::Bytes;
 use quorate_protocol::Password;
@@ -23,9 +23,9 @@ fn look(disk: &MemoryDisk) -> Report {
     report
 }
 
-/// The result of a start.
+/// Opens the storage as startup does.
 fn start(disk: &MemoryDisk) -> Result<(), StorageError> {
-    // On a copy, as a successful start changes the files.
+    // Use a copy, because a successful startup modifies the files.
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::from_image(&disk.image()));
     let folders = DataDir::open_on(disk, data(), data())?;
     let snapshots = folders.open_snapshots()?;
@@ -41,7 +41,7 @@ fn flip(disk: &MemoryDisk, path: &Path, offset: usize) -> MemoryDisk {
 }
 
 #[test]
-fn sound_folders_are_found_sound_and_their_state_is_that_of_the_server() {
+fn check_accepts_intact_directories_and_reproduces_the_state() {
     let maker = sound();
     let (digest, zxid) = (maker.state.digest(), maker.state.last_zxid().0);
     let entries = maker.next;
@@ -58,7 +58,7 @@ fn sound_folders_are_found_sound_and_their_state_is_that_of_the_server() {
 }
 
 #[test]
-fn folders_of_no_server_are_new_and_what_lies_in_them_is_damage() {
+fn directory_without_identity_is_new_if_empty_and_refused_otherwise() {
     let disk = MemoryDisk::new();
     disk.create_folder(data()).unwrap();
     let report = look(&disk);
@@ -73,7 +73,7 @@ fn folders_of_no_server_are_new_and_what_lies_in_them_is_damage() {
 }
 
 #[test]
-fn a_write_that_never_finished_is_no_problem_and_is_told_with_its_place() {
+fn torn_write_is_reported_with_its_offset_but_not_as_damage() {
     let maker = sound();
     let disk = maker.crash();
     let folders = folders_on(&disk);
@@ -95,13 +95,14 @@ fn a_write_that_never_finished_is_no_problem_and_is_told_with_its_place() {
     assert_eq!(report.start, expected);
 }
 
-/// A sample of the bits: `quorate-proof bit-flips` tests all.
+/// Flips a sample of the bits; `quorate-proof bit-flips` tests all of them.
 #[test]
-fn damage_is_told_with_file_and_offset_and_the_verdict_is_that_of_a_start() {
+fn check_locates_damage_and_agrees_with_startup() {
     let disk = sound().close();
     let mut refused = 0;
     for (path, contents) in disk.image() {
-        // It only reserves space, and exists only if a background thread has written it by now.
+        // The reserve file holds no data, and exists only if a background thread has already
+        // written it.
         if path.ends_with(RESERVE_FILE) {
             continue;
         }
@@ -123,7 +124,7 @@ fn damage_is_told_with_file_and_offset_and_the_verdict_is_that_of_a_start() {
             assert_eq!(said, refuses, "{} at {offset}", path.display());
             let is_told = |problem: &Problem| problem.path == path && problem.offset.is_some();
             let is_torn = matches!(report.start, Start::CutsOff { .. });
-            // In the next segment, which is prepared in advance.
+            // Damage in the preallocated next segment is reported as a note.
             let is_noted = report
                 .notes
                 .iter()
@@ -140,7 +141,7 @@ fn damage_is_told_with_file_and_offset_and_the_verdict_is_that_of_a_start() {
 }
 
 #[test]
-fn all_damage_is_told_and_not_the_first_alone() {
+fn check_continues_after_the_first_damage() {
     let disk = sound().close();
     let segments: Vec<PathBuf> = disk
         .image()
@@ -163,9 +164,9 @@ fn all_damage_is_told_and_not_the_first_alone() {
 }
 
 #[test]
-fn a_snapshot_that_the_log_does_not_lead_to_is_found() {
+fn check_detects_a_snapshot_that_differs_from_the_log() {
     let mut maker = sound();
-    // A change that is in no entry.
+    // Change the state without a log entry.
     let open = Action::OpenSession {
         timeout_ms: 1,
         password: Password::default(),
@@ -185,7 +186,7 @@ fn a_snapshot_that_the_log_does_not_lead_to_is_found() {
 }
 
 #[test]
-fn a_server_and_a_look_at_its_files_keep_each_other_out() {
+fn server_and_offline_inspection_exclude_each_other() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("data");
     assert!(Folders::lock(&path, &path).is_err(), "there is nothing");
@@ -207,8 +208,8 @@ fn a_server_and_a_look_at_its_files_keep_each_other_out() {
     DataDir::open(&path, &path).expect("nobody looks any more");
 }
 
-/// Server `server` with entries of these terms after the common first one. It knows `committed` of
-/// them to be committed.
+/// Builds the disk of `server`, with one entry for each of `terms` after the common first entry.
+/// The server knows that `committed` of them are committed.
 fn with_terms(server: u64, terms: &[u64], committed: u64, voted: u64) -> MemoryDisk {
     let mut maker = Maker::new(server);
     for term in terms {
@@ -225,7 +226,7 @@ fn merged(disks: &[MemoryDisk]) -> Result<Merged, MergeError> {
 }
 
 #[test]
-fn servers_that_agree_are_merged_up_to_what_anyone_knows_to_be_committed() {
+fn merge_is_certain_up_to_the_highest_known_commit() {
     let disks = [
         with_terms(1, &[1, 1, 2, 2], 3, 2),
         with_terms(2, &[1, 1, 2], 2, 2),
@@ -257,14 +258,14 @@ fn servers_that_agree_are_merged_up_to_what_anyone_knows_to_be_committed() {
 }
 
 #[test]
-fn a_majority_makes_certain_only_what_nobody_can_overrule() {
-    // Two of three have entry 2, and both have last voted in its term.
+fn majority_makes_an_entry_certain_only_without_later_votes() {
+    // Two of three servers have entry 2, and both last voted in its term.
     let certain = [with_terms(1, &[1, 2], 0, 2), with_terms(2, &[1, 2], 0, 2)];
     assert_eq!(merged(&certain).unwrap().certain_upto, Some(2));
-    // One of them has voted in a later term, whose leader may have another entry there.
+    // One server has voted in a later term, whose leader may have a different entry at that index.
     let in_doubt = [with_terms(1, &[1, 2], 0, 2), with_terms(2, &[1, 2], 0, 3)];
     assert_eq!(merged(&in_doubt).unwrap().certain_upto, Some(0));
-    // One of three is no majority.
+    // One of three is not a majority.
     let alone = [with_terms(1, &[1, 2], 1, 2)];
     let merged = merged(&alone).unwrap();
     assert_eq!(merged.certain_upto, Some(1));
@@ -279,7 +280,7 @@ fn a_majority_makes_certain_only_what_nobody_can_overrule() {
 }
 
 #[test]
-fn entries_that_were_overruled_are_no_contradiction() {
+fn overruled_entries_are_not_a_contradiction() {
     let disks = [
         with_terms(1, &[1, 3, 3], 3, 3),
         with_terms(2, &[1, 2, 2], 1, 3),
@@ -305,7 +306,7 @@ fn committed_entries_that_differ_are_a_contradiction() {
 }
 
 #[test]
-fn two_entries_of_one_leader_at_one_place_are_a_contradiction() {
+fn different_entries_with_the_same_id_are_a_contradiction() {
     let with = |server, path: &str| {
         let mut maker = Maker::new(server);
         let session = maker.open_session();
@@ -342,7 +343,7 @@ fn agreement_on_an_entry_but_not_on_one_before_it_is_a_contradiction() {
 }
 
 #[test]
-fn what_all_have_purged_is_where_the_merged_log_begins() {
+fn merged_log_begins_after_the_entries_purged_on_all_servers() {
     let purged = |server, upto| {
         let mut maker = Maker::new(server);
         for _ in 0..5 {
@@ -374,7 +375,7 @@ fn what_all_have_purged_is_where_the_merged_log_begins() {
 }
 
 #[test]
-fn only_servers_of_one_ensemble_are_merged_and_each_once() {
+fn merge_rejects_duplicate_servers_and_directories_without_identity() {
     let twice = [with_terms(1, &[1], 1, 1), with_terms(1, &[1], 1, 1)];
     assert!(matches!(
         merged(&twice),

@@ -1,15 +1,14 @@
-//! How much may be on its way through the log at once, and whose turn it is.
+//! Admission control for proposals: bounds the commands in flight and shares the capacity fairly.
 //!
-//! The Raft library's queues count messages, not bytes, so a few hundred large writes could fill the
-//! memory. Commands are admitted here before they are proposed and released when they are applied.
-//! At the bound, connections stop reading until there is room: clients feel a slow server, not an
-//! error.
+//! The Raft library's queues count messages, not bytes, so a few hundred large writes could exhaust memory. Commands
+//! are admitted here before they are proposed and released when they are applied. At the bound, connections stop
+//! reading until capacity is free: clients see backpressure, not an error.
 //!
-//! Room is given in the order in which connections have asked for it, to each for a few commands. So a client with one
-//! write does not wait for the thousands that others have ready.
+//! Waiting connections get capacity in FIFO order, each for a few commands (a *turn*). A client with one write
+//! therefore does not wait behind the thousands that other clients have ready.
 //!
-//! While memory is short, each byte of a command counts several times. The bound itself stays, so no waiter can ask for more
-//! than there will be.
+//! Under memory pressure, each byte of a command counts several times. The bound itself does not shrink, so a waiter
+//! never requests more capacity than can become available.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,10 +21,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::Asked;
 
-/// How many small commands a connection may propose when its turn has come. Fewer cost more changes of tasks.
+/// How many small commands a connection may propose in one turn. Fewer would cause more task switches.
 const TURN: usize = 64;
 
-/// Counts what is under way, in units: a small command takes one, a large one more.
+/// Counts the commands in flight, in units: a small command takes one, a large command several.
 #[derive(Debug)]
 pub struct ProposalBudget {
     units: Arc<Semaphore>,
@@ -34,14 +33,14 @@ pub struct ProposalBudget {
     commands: AtomicUsize,
     /// How many times each byte of a new command counts.
     weight: AtomicUsize,
-    /// The additional units that commands in flight have taken for their weight, by their size.
+    /// The extra units charged to commands in flight because of `weight`, keyed by command size.
     surcharges: Mutex<BTreeMap<usize, Vec<usize>>>,
 }
 
 // Released code may rely on this trait. Nothing that holds the mutex can panic between two related updates.
 impl RefUnwindSafe for ProposalBudget {}
 
-/// A connection's place in the line, or its turn.
+/// A connection's position in the queue for capacity, or the capacity granted for its turn.
 #[derive(Default)]
 pub(crate) struct Admission {
     asked: Option<Asked>,
@@ -68,7 +67,8 @@ impl ProposalBudget {
             .store(bytes_max.div_ceil(bytes.max(1)).max(1), Relaxed);
     }
 
-    /// What a command of so many bytes takes up. One larger than the bound takes all, so it passes when it is alone.
+    /// Returns the units for a command of `bytes`. A command larger than the bound takes all units, so it is admitted
+    /// when nothing else is in flight.
     fn units(&self, bytes: usize) -> usize {
         match bytes <= self.unit_bytes {
             true => 1,
@@ -76,14 +76,14 @@ impl ProposalBudget {
         }
     }
 
-    /// Only if nobody is in line.
+    /// Takes `units` if they are free and no connection is queued.
     fn try_take(&self, units: usize) -> bool {
         let units = u32::try_from(units).unwrap_or(u32::MAX);
         let room = self.units.try_acquire_many(units);
         room.map(SemaphorePermit::forget).is_ok()
     }
 
-    /// Gives back the room of applied commands, of so many bytes each.
+    /// Releases the capacity of applied commands, given the size of each in bytes.
     pub fn release(&self, commands: impl IntoIterator<Item = usize>) {
         let (mut count, mut units) = (0, 0);
         let mut surcharges = self.surcharges.lock();
@@ -102,14 +102,14 @@ impl ProposalBudget {
         self.units.add_permits(units);
     }
 
-    /// Commands under way.
+    /// Returns the number of commands in flight.
     pub fn outstanding(&self) -> usize {
         self.commands.load(Relaxed)
     }
 }
 
 impl Admission {
-    /// Takes room for a command of `bytes`, or gets in line for it.
+    /// Takes capacity for a command of `bytes`, or joins the queue and returns false.
     pub(crate) fn take(&mut self, budget: &ProposalBudget, bytes: usize) -> bool {
         if self.asked.is_some() {
             return false;
@@ -141,18 +141,18 @@ impl Admission {
         };
         let room = turn.split(units);
         if room.is_none() {
-            // What is left is too little, and has to go back before there is more.
+            // The remainder is too small. Release it before requesting more.
             self.turn = None;
         }
         room.map(OwnedSemaphorePermit::forget).is_some()
     }
 
-    /// Whether a command has to wait.
+    /// Returns true if the connection is queued for capacity.
     pub(crate) fn waits(&self) -> bool {
         self.asked.is_some()
     }
 
-    /// Resolves when its turn has come. Cancel safe: the place in the line is kept.
+    /// Waits for this connection's turn. Cancel safe: the position in the queue is kept.
     pub(crate) async fn turn(&mut self) {
         if let Some(asked) = &mut self.asked {
             let turn = asked.await.ok();
@@ -161,7 +161,7 @@ impl Admission {
         }
     }
 
-    /// Gives back what is left of its turn. To be called before the connection waits for anything else.
+    /// Releases the rest of the turn. Call this before the connection waits for anything else.
     pub(crate) fn pass(&mut self) {
         self.turn = None;
     }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn short_memory_admits_fewer_bytes_and_loses_no_room() {
+    fn memory_pressure_admits_fewer_bytes_without_leaking_capacity() {
         let budget = ProposalBudget::new(100, 100_000);
         let admitted = |bytes| {
             let mut admission = Admission::default();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_above_the_bound_passes_when_it_is_alone() {
+    fn oversized_command_is_admitted_when_nothing_else_is_in_flight() {
         let budget = ProposalBudget::new(2, 100);
         let (mut one, mut other) = (Admission::default(), Admission::default());
         assert!(one.take(&budget, 1000));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_much_to_propose_lets_others_have_their_turn() {
+    fn busy_connection_does_not_starve_other_connections() {
         let budget = ProposalBudget::new(TURN, 1_000_000);
         let (mut greedy, mut modest) = (Admission::default(), Admission::default());
         while greedy.take(&budget, 1) {}

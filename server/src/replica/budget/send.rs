@@ -1,16 +1,16 @@
-//! What waits to be sent on all connections together.
+//! The server-wide bound on unsent bytes.
 //!
-//! Each connection has a bound of its own, but a thousand clients that ask for megabytes and do not read
-//! them would still take gigabytes. Beyond the bound on all of them large answers wait until others have
-//! taken theirs, and who takes hardly anything meanwhile is disconnected. What cannot wait is *overflow*, which has a limit
-//! of its own (`replica/overflow.rs`).
+//! Each connection has its own bound, but a thousand clients that request megabytes and never read them would still
+//! take gigabytes. Above the server-wide bound, large responses wait until other clients have read theirs, and clients
+//! that read almost nothing in the meantime are disconnected. Output that cannot wait is *overflow*, which has a
+//! separate limit (`replica/overflow.rs`).
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-/// Counts it.
+/// Counts the unsent bytes of all connections.
 #[derive(Debug)]
 pub struct SendBudget {
     bytes: AtomicUsize,
@@ -30,13 +30,13 @@ impl SendBudget {
         }
     }
 
-    /// Whether there is no room for large answers.
+    /// Returns true if there is no capacity for large responses.
     pub(crate) fn is_short(&self) -> bool {
         self.bytes.load(Relaxed) >= self.bytes_max
     }
 
-    /// Resolves when there is room again, after the future was enabled. Enable it before looking whether
-    /// there is, or what happens in between goes unnoticed.
+    /// Resolves when capacity becomes available after the future was enabled. Enable the future before checking for
+    /// capacity, or a wakeup in between is lost.
     pub fn room(&self) -> Notified<'_> {
         self.freed.notified()
     }

@@ -1,4 +1,4 @@
-//! What a server is asked that it answers by itself.
+//! Requests that a server answers locally, without a log entry.
 
 use quorate_protocol::request::SetWatches2;
 use quorate_protocol::{ErrorCode, Response};
@@ -6,24 +6,24 @@ use quorate_state::{Query, WatchKind, WatcherType};
 
 use super::Disconnect;
 
-/// A request that one server answers by itself.
+/// A request that a server answers locally.
 #[derive(Debug)]
 pub enum LocalRequest {
-    /// A read, and the watch it leaves behind.
+    /// A read, which may set a watch.
     Read {
         query: Query,
         watch: bool,
     },
-    /// An answer that needs nothing but its turn: ping, auth, whoAmI, sync after its barrier.
+    /// A ready response that only waits for earlier ones: ping, auth, whoAmI, or sync after its
+    /// barrier.
     Known(Response<'static>),
-    /// The text and stat of `/zookeeper/config`, whoever may read it: what a reconfig is answered
-    /// with.
+    /// The response to a reconfig: the data and stat of `/zookeeper/config`, regardless of its ACL.
     Configuration,
-    /// The end of a session that only this server knows.
+    /// Closes a session that exists only on this server.
     Closed,
-    /// A refusal that needs nothing but its turn.
+    /// An error response that only waits for earlier responses.
     Refused(ErrorCode),
-    /// As [`LocalRequest::Refused`], and the connection ends.
+    /// Like [`LocalRequest::Refused`], but also closes the connection.
     RefusedFinally(ErrorCode, Disconnect),
     AddWatch {
         path: String,
@@ -38,14 +38,14 @@ pub enum LocalRequest {
         kind: WatcherType,
     },
     SetWatches(Box<SetWatches2>),
-    /// A first part of [`LocalRequest::SetWatches`], which is not answered.
+    /// A non-final part of [`LocalRequest::SetWatches`], which gets no response.
     SetWatchesPart(Box<SetWatches2>),
 }
 
 impl LocalRequest {
-    /// Whether giving it can take milliseconds though little was asked and little is answered. Such an
-    /// answer is never given while a command is applied: whoever waits for it would keep all others
-    /// waiting.
+    /// Returns true if answering can take milliseconds even when the request and response are
+    /// small. Such a request is never answered while a command is being applied, because it would
+    /// delay all other clients.
     pub(crate) fn is_heavy(&self) -> bool {
         matches!(
             self,
@@ -61,7 +61,7 @@ impl LocalRequest {
         )
     }
 
-    /// Whether its answer may be much longer than what was asked.
+    /// Returns true if the response may be much larger than the request.
     pub(crate) fn may_be_large(&self) -> bool {
         matches!(
             self,

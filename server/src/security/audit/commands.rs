@@ -1,4 +1,4 @@
-//! The records of a command of the log: what is known before it is applied, and what comes of it.
+//! Audit records for log commands: drafted before a command is applied, and completed with its outcome.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use quorate_state::{Action, Applied, ChangeKind, Command, OpError, Reply, Write}
 use super::AuditLog;
 use super::record::{self, Outcome, Record};
 
-/// ZooKeeper's names, and ClickHouse Keeper's for its extensions.
+/// Operation names, as in ZooKeeper and, for its extensions, ClickHouse Keeper.
 const CREATE: &str = "create";
 const DELETE: &str = "delete";
 const SET_DATA: &str = "setData";
@@ -22,7 +22,7 @@ const REMOVE_RECURSIVE: &str = "removeRecursive";
 const TRY_REMOVE: &str = "tryRemove";
 const EPHEMERAL_GONE: &str = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
 
-/// A command that is about to be applied.
+/// The audit details of a command that is about to be applied.
 #[derive(Debug)]
 pub(crate) struct Draft {
     time_ms: i64,
@@ -34,11 +34,11 @@ pub(crate) struct Draft {
 #[derive(Debug)]
 enum Asked {
     One(Change),
-    /// One for each operation; a condition is none.
+    /// One element per operation; `None` for a check.
     Multi(Vec<Option<Change>>),
-    /// A session is to end, and its ephemeral znodes with it.
+    /// A session close or expiry, which deletes the session's ephemeral znodes.
     End,
-    /// A condition alone.
+    /// A check outside a multi, which is not recorded.
     Nothing,
 }
 
@@ -160,7 +160,8 @@ impl Draft {
 }
 
 impl AuditLog {
-    /// What a command is about that this server, `server`, has proposed; `None` if it is none of this log's business.
+    /// Drafts the record of a command proposed by this server, `server`. Returns `None` if the command is not to be
+    /// recorded here.
     pub(crate) fn draft(&self, server: u64, zxid: Zxid, command: &Command) -> Option<Draft> {
         let is_ours = command.origin.connection.server == server;
         if !self.is_on() || !is_ours || self.has_written(zxid, command.time_ms) {
@@ -187,7 +188,7 @@ impl AuditLog {
         }
     }
 
-    /// Records what has come of a command.
+    /// Records the outcome of an applied command.
     pub(crate) fn add_applied(&self, draft: Draft, zxid: Zxid, applied: &Applied) {
         self.add_outcome(draft, Some(zxid), applied);
     }
@@ -202,15 +203,15 @@ impl AuditLog {
         };
         let result = match &applied.reply {
             Reply::Write(result) => result,
-            // An expiry.
+            // A session expiry, which has no reply.
             Reply::Nobody => &Ok(Response::Empty),
-            // It was as if it were not in the log.
+            // A void command had no effect, and the other replies are not recorded here.
             Reply::Void | Reply::Session(_) | Reply::Kv(_) => return,
         };
         match (draft.asked, result) {
             (Asked::One(change), Ok(_)) if change.had_no_effect(applied) => {}
             (Asked::One(change), Ok(_)) => {
-                // With the number of a sequential one.
+                // Use the created path, which includes the suffix of a sequential znode.
                 let created = applied
                     .changes
                     .iter()

@@ -1,7 +1,7 @@
-//! The audit log's file: lines are appended, and a file that has grown too long makes room for a new one.
+//! The audit log file: append-only, and rotated by size.
 //!
-//! `audit.log.1` is the newest of those that were set aside. Somebody else may move the file, as logrotate does: a new one begins
-//! then.
+//! `audit.log.1` is the newest rotated file. If another program such as logrotate moves the file, a new file is
+//! started.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -13,12 +13,13 @@ use quorate_protocol::Zxid;
 use crate::system::ownership;
 use crate::system::rotating_file::{MODE, RotatingFile};
 
-/// The last records are looked for a zxid. A path may have a megabyte, but the last of so many has not.
+/// How much of the end of the file is searched for the last zxid. A path can be a megabyte long, but the last records
+/// are assumed to be shorter.
 const TAIL_BYTES: u64 = 256 << 10;
 
 pub(super) struct LogFile {
     pub(super) file: RotatingFile,
-    /// How many files have been begun since the log was opened.
+    /// How many new files have been started since the log was opened.
     pub(super) number: u64,
 }
 
@@ -42,7 +43,7 @@ impl LogFile {
 
     /// Appends whole lines.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        // The end of a log is no reason to begin a new file.
+        // Do not start a new file for an empty write, such as the last one at shutdown.
         if lines.is_empty() {
             return Ok(());
         }
@@ -62,7 +63,7 @@ impl LogFile {
     }
 }
 
-/// Creates the file if it is missing.
+/// Reads the end of the file, creating the file if it is missing.
 fn read_tail(path: &Path) -> io::Result<Vec<u8>> {
     ownership::ensure_file(path, MODE);
     let mut options = OpenOptions::new();

@@ -5,34 +5,34 @@ use std::io::Write as _;
 use quorate_protocol::{AclEntry, ErrorCode, Id, SessionId, Zxid};
 use serde::Serialize;
 
-/// What became of an operation.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     #[default]
     Success,
     Failure,
-    /// It has begun, and nobody will know its end: the stop of a server.
+    /// The operation has started, and its result cannot be recorded. Used for server shutdown.
     Invoked,
 }
 
-/// Who did what, and what became of it. What is not known, or means nothing for the operation, is left out.
+/// An audit record: the actor, the operation and its outcome. Unknown and inapplicable fields are omitted.
 #[derive(Clone, Debug, Default)]
 pub struct Record {
-    /// 0: when it is added to the log.
+    /// Milliseconds since 1970. 0 stands for the time at which the record is added to the log.
     pub time_ms: i64,
     pub session: Option<SessionId>,
-    /// What the client had proved, its address included.
+    /// The client's authenticated identities, including its address.
     pub identities: Vec<Id>,
     /// Overrides the names of the identities.
     pub user: Option<String>,
     pub operation: &'static str,
-    /// By which somebody has tried to prove who it is.
+    /// The scheme of an authentication attempt.
     pub scheme: Option<&'static str>,
     pub znode: Option<String>,
     pub znode_type: Option<&'static str>,
     pub acl: Option<String>,
-    /// Of etcd's API, in words, and what has come of it.
+    /// A description of an etcd API request; `answer` describes its result.
     pub request: Option<String>,
     pub answer: Option<String>,
     pub result: Outcome,
@@ -42,7 +42,7 @@ pub struct Record {
     pub lost: Option<u64>,
 }
 
-/// Beside its texts.
+/// The estimated size of a record, excluding its strings.
 const RECORD_BYTES: usize = 300;
 
 #[derive(Serialize)]
@@ -87,7 +87,7 @@ impl Record {
         }
     }
 
-    /// What happened to this server as a whole: by the user who runs it.
+    /// Creates a record of a server-wide event, attributed to the user who runs the server.
     pub(crate) fn of_server(operation: &'static str, result: Outcome) -> Self {
         Self {
             user: std::env::var("USER").ok(),
@@ -97,7 +97,7 @@ impl Record {
         }
     }
 
-    /// About how much memory it takes.
+    /// Estimates the record's memory use.
     pub(super) fn bytes(&self) -> usize {
         let texts = [
             &self.user,
@@ -130,17 +130,17 @@ impl Record {
             zxid: self.zxid.map(|zxid| format!("{:#x}", zxid.0)),
             lost: self.lost,
         };
-        // Neither a vector nor these fields can fail.
+        // Neither serializing these fields nor writing to a vector can fail.
         let encoded = serde_json::to_string(&line).unwrap_or_default();
         let _ = writeln!(out, "{}", crate::system::text::printable(&encoded));
     }
 }
 
-/// As ZooKeeper has them: the address counts as one, and a digest's hash does not.
+/// Formats user names as ZooKeeper does: the IP address is included, and a digest's hash is not.
 fn names(identities: &[Id]) -> String {
     let name = |id: &Id| match id.scheme.as_str() {
         "digest" => id.id.split(':').next().unwrap_or_default().to_owned(),
-        // It has another identity that says who it is.
+        // A superuser has another identity that carries its name.
         "super" => String::new(),
         _ => id.id.clone(),
     };
@@ -152,7 +152,7 @@ fn names(identities: &[Id]) -> String {
     names.join(",")
 }
 
-/// `world:anyone:cdrwa,digest:bob:x:r`, without hashes.
+/// Formats an ACL with its hashes masked, such as `world:anyone:cdrwa,digest:bob:x:r`.
 pub(super) fn acl(entries: &[AclEntry]) -> String {
     const LETTERS: [(i32, char); 5] = [(4, 'c'), (8, 'd'), (1, 'r'), (2, 'w'), (16, 'a')];
     let entry = |entry: &AclEntry| {
@@ -171,7 +171,7 @@ pub(super) fn acl(entries: &[AclEntry]) -> String {
     entries.join(",")
 }
 
-/// `2026-12-20T10:08:38.123Z`.
+/// Formats a timestamp such as `2026-12-20T10:08:38.123Z`.
 fn time(wall_ms: i64) -> String {
     let compact = crate::storage::utc(wall_ms);
     // 20261220T100838Z

@@ -1,6 +1,6 @@
-//! One connection's SASL exchange: tokens come in, tokens and in the end a user come out.
+//! One connection's SASL exchange, which consumes client tokens and produces challenges and finally a user.
 //!
-//! ZooKeeper's clients do not say which mechanism they use; their first token does.
+//! ZooKeeper clients do not name their mechanism, so it is inferred from the first token.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,7 +17,7 @@ use super::kerberos::{Kerberos, Pending, Rejection};
 use super::scram::{ClientFirst, Keys, Scram};
 use crate::config::Secret;
 
-/// Why an exchange has failed. The client is not told which it was.
+/// Why an exchange failed. The reason is not disclosed to the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SaslError {
     #[error("the user {user:?} is unknown, or the password is wrong")]
@@ -49,20 +49,20 @@ impl SaslError {
     }
 }
 
-/// Who may log in, and with what.
+/// The users who may log in, and their passwords.
 pub(crate) struct Users {
     users: BTreeMap<String, User>,
-    /// Makes salts that nobody can foresee, also for users that do not exist.
+    /// The key for deriving unpredictable salts, including those of users that do not exist.
     salt_key: [u8; 32],
 }
 
 struct User {
     password: Secret,
-    /// Made when they are first needed, as that takes a millisecond.
+    /// Derived on first use, because derivation takes a millisecond.
     scram: OnceLock<Keys>,
 }
 
-/// The names.
+/// Shows only the user names.
 impl fmt::Debug for Users {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.users.keys()).finish()
@@ -96,7 +96,7 @@ impl Users {
     }
 }
 
-/// What to send to the client, and who it is if that is now known.
+/// The token to send to the client, and the user once authentication has succeeded.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     /// `None` is the null token that ends a Kerberos login. Java's client waits for it.
@@ -107,7 +107,7 @@ pub(crate) struct Answer {
 /// The state of one connection's exchange.
 #[derive(Default)]
 pub(crate) enum Exchange {
-    /// None is under way. Another may begin after one that has succeeded.
+    /// No exchange is in progress. A new one may start after a successful one.
     #[default]
     Idle,
     DigestMd5(DigestMd5),
@@ -129,7 +129,7 @@ impl fmt::Debug for Exchange {
 impl Exchange {
     /// Returns true if `token` is the first one of a Kerberos login.
     pub(crate) fn starts_kerberos(&self, token: &[u8]) -> bool {
-        /// The tag of the first token of GSSAPI.
+        /// The tag of the initial GSSAPI token.
         const TAG: u8 = 0x60;
         matches!(self, Self::Idle) && token.first() == Some(&TAG)
     }
@@ -139,7 +139,7 @@ impl Exchange {
         matches!(self, Self::Kerberos(_)) || self.starts_kerberos(token)
     }
 
-    /// Takes the client's next token of a Kerberos login.
+    /// Processes the client's next token of a Kerberos login.
     pub(crate) fn evaluate_kerberos(
         &mut self,
         kerberos: &Kerberos,
@@ -161,7 +161,7 @@ impl Exchange {
         Ok(Answer { token, user })
     }
 
-    /// Takes the client's next token of a password login. `random` must be unpredictable, and new each time.
+    /// Processes the client's next token of a password login. `random` must be unpredictable and never reused.
     pub(crate) fn evaluate(
         &mut self,
         users: &Users,
@@ -194,7 +194,7 @@ impl Exchange {
         Ok(Answer { token, user })
     }
 
-    /// Finds out which mechanism a first token is of, and returns the challenge.
+    /// Detects the mechanism from the first token, and returns the challenge.
     fn begin(&mut self, users: &Users, token: &[u8], nonce: &str) -> Result<String, SaslError> {
         if DigestMd5::is_meant(token) {
             let exchange = DigestMd5::new(nonce.to_owned());
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_unknown_is_shown_a_salt_that_stays_the_same() {
+    fn unknown_user_gets_a_stable_salt() {
         let challenge = |user: &str| {
             let first = format!("n,,n={user},r=abc");
             let answer = Exchange::default().evaluate(&users(), first.as_bytes(), &[1; 24]);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_exchange_cannot_be_gone_on_with() {
+    fn failed_exchange_cannot_be_continued() {
         let mut exchange = Exchange::default();
         exchange
             .evaluate(&users(), b"n,,n=bob,r=abc", &[1; 24])

@@ -1,7 +1,7 @@
 //! The server's side of SASL SCRAM-SHA-256 (RFC 5802, RFC 7677).
 //!
-//! Unlike with DIGEST-MD5, what crosses the wire cannot be tried out against a list of likely passwords at the speed
-//! of a plain hash. Channel binding is not offered.
+//! Unlike with DIGEST-MD5, a captured exchange does not allow a dictionary attack at the speed of a plain hash. Channel
+//! binding is not offered.
 
 use std::num::NonZeroU32;
 
@@ -12,10 +12,10 @@ use subtle::ConstantTimeEq as _;
 
 use super::sasl::SaslError;
 
-/// The least that RFC 7677 allows. A file with passwords in clear text gains nothing from more.
+/// The minimum that RFC 7677 allows. More would gain nothing, because the passwords are stored in clear text.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("it is not zero");
 
-/// What a server has of a user: keys from which the password does not follow.
+/// The server's keys for a user, from which the password cannot be recovered.
 #[derive(Clone)]
 pub(super) struct Keys {
     stored: [u8; HASH_BYTES],
@@ -35,7 +35,7 @@ impl Keys {
 /// A client's first message.
 #[derive(Debug)]
 pub(super) struct ClientFirst {
-    /// What precedes the message proper, and has to come again.
+    /// The GS2 header, which the client must repeat in its final message.
     header: String,
     bare: String,
     nonce: String,
@@ -43,7 +43,7 @@ pub(super) struct ClientFirst {
 }
 
 impl ClientFirst {
-    /// `None`: the token asks for another mechanism, or for something that is not offered.
+    /// Returns `None` if the token is for another mechanism or requests an unsupported feature.
     pub(super) fn parse(token: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(token).ok()?;
         let (binding, rest) = text.split_once(',')?;
@@ -89,8 +89,8 @@ impl Scram {
         &self.first.user
     }
 
-    /// Checks the client's proof. `keys` is `None` for somebody unknown. Returns the user and the proof that this server has the
-    /// keys.
+    /// Verifies the client's proof. `keys` is `None` for an unknown user. Returns the user and the server's proof that
+    /// it has the keys.
     pub(super) fn verify(
         self,
         last: &[u8],
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exchange_of_the_standard_is_reproduced() {
+    fn exchange_matches_the_rfc_7677_example() {
         let exchange = begin();
         assert_eq!(exchange.challenge(), CHALLENGE);
         let proved = exchange.verify(LAST.as_bytes(), Some(&keys("pencil")));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn first_messages_that_ask_for_something_else_are_none() {
+    fn parse_rejects_malformed_and_unsupported_first_messages() {
         let user = |text: &str| ClientFirst::parse(text.as_bytes()).map(|first| first.user);
         assert_eq!(user("y,a=me,n=a=2Cb=3Dc,r=x"), Some("a,b=c".to_owned()));
         for other in [

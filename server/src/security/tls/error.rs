@@ -1,4 +1,4 @@
-//! Why there is no TLS with the files and settings given: which file it is, what is wrong with it, what to do.
+//! TLS configuration errors. Each names the file or setting, the problem and the remedy.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::config::{HttpPort, TlsPort, TlsPortSettings};
 /// Why credentials cannot be loaded, or why changed files are not used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file is not what it has to be.
+    /// A key store or trust store cannot be used.
     #[error("{}{role}.location: {}: {}", port.prefix(), path.display(), fault.with_prefix(port.prefix()))]
     Store {
         port: TlsPort,
@@ -19,7 +19,7 @@ pub enum TlsError {
         path: PathBuf,
         fault: StoreFault,
     },
-    /// No client could agree with this server on one.
+    /// None of the configured cipher suites is usable.
     #[error("{}ciphersuites: none of the listed cipher suites is secure and supported: remove the line, or choose \
          from {supported}", port.prefix())]
     CipherSuites { port: TlsPort, supported: String },
@@ -43,7 +43,7 @@ impl TlsError {
         Self::Refused { port, source }
     }
 
-    /// The error of a store whose keys begin with `prefix`.
+    /// Creates the error for a store whose configuration keys begin with `prefix`.
     pub(super) fn of_store(
         port: TlsPort,
         prefix: &str,
@@ -82,12 +82,12 @@ impl TlsError {
     }
 }
 
-/// What a file is for.
+/// The purpose of a store file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// This server's certificate and key.
     KeyStore,
-    /// The certificates that others are believed by.
+    /// The certificates used to verify clients and peers.
     TrustStore,
 }
 
@@ -100,7 +100,7 @@ impl std::fmt::Display for Role {
     }
 }
 
-/// What is wrong with a file of keys or certificates. None shows a password or a part of a key.
+/// A problem with a key or certificate file. No message reveals a password or key material.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreFault {
     #[error("cannot be read ({0}): check the path and permissions")]
@@ -180,7 +180,7 @@ pub enum StoreFault {
 }
 
 impl StoreFault {
-    /// With the keys as they stand in the configuration for this kind of port.
+    /// Formats the message with the port's `prefix` on the configuration keys.
     fn with_prefix(&self, prefix: &str) -> String {
         let text = self.to_string();
         match self {
@@ -193,7 +193,7 @@ impl StoreFault {
     }
 }
 
-/// An `Other` error is this crate's, and begins with its key.
+/// An `Other` error comes from this crate, and its message begins with the configuration key.
 fn explain(port: TlsPort, source: &rustls::Error) -> String {
     match source {
         rustls::Error::Other(error) if error.0.is::<Described>() => error.to_string(),

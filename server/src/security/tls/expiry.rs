@@ -1,24 +1,24 @@
-//! How long the certificates live that this server shows, and when they should have been renewed.
+//! The validity periods and renewal deadlines of this server's certificates.
 //!
-//! cert-manager, certbot and Go's `autocert` renew when a third of a certificate's life is left, the latter at most 30
-//! days before its end. Who has the same certificate somewhat later has missed that.
+//! cert-manager, certbot and Go's `autocert` renew when a third of a certificate's lifetime is left, the latter at most
+//! 30 days before expiry. A certificate that is still in use somewhat later has missed its renewal.
 
 use quorate_certificates::{Certificate, subject_of};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::error::StoreFault;
 
-/// The part of its life that a certificate has left when it is overdue: one of so many.
+/// Renewal is overdue when less than `1 / PART` of the lifetime is left.
 const PART: i64 = 4;
-/// Nobody who renews a certificate by hand does so a quarter of a year before its end.
+/// Caps that period, because operators who renew manually do not do so months before expiry.
 const SECONDS_MAX: i64 = 21 * 24 * 60 * 60;
 
-/// Of a certificate, and of those that lead from it to an authority. Times are seconds since 1970.
+/// The validity periods of a certificate and its chain to a CA. Times are seconds since 1970.
 #[derive(Debug)]
 pub(super) struct Lives {
-    /// The own one is the first.
+    /// This server's certificate comes first.
     chain: Vec<Life>,
-    /// How many certificates the store has of the own kind.
+    /// How many candidates for this server's certificate the store contains.
     choices: usize,
 }
 
@@ -53,17 +53,17 @@ impl Lives {
         })
     }
 
-    /// When the first of them does.
+    /// Returns the earliest expiry in the chain.
     pub(super) fn expires_at(&self) -> Option<i64> {
         self.chain.iter().map(|life| life.expires_at).min()
     }
 
-    /// When the first of them should have been renewed.
+    /// Returns the earliest renewal deadline in the chain.
     pub(super) fn renewal_due_at(&self) -> Option<i64> {
         self.chain.iter().map(Life::renewal_due_at).min()
     }
 
-    /// Why the own certificate is not valid.
+    /// Returns a fault if this server's certificate has expired or is not yet valid.
     pub(super) fn fault(&self, now: i64) -> Option<StoreFault> {
         let own = self.chain.first()?;
         if now > own.expires_at {
@@ -83,7 +83,7 @@ impl Lives {
         }
     }
 
-    /// The same, or what will be wrong with one of them unless it is renewed.
+    /// Like `fault`, but also reports a certificate in the chain whose renewal is overdue.
     pub(super) fn warning(&self, now: i64) -> Option<StoreFault> {
         let overdue = self.chain.iter().filter(|life| now > life.renewal_due_at());
         let soonest = || {
@@ -104,7 +104,7 @@ mod tests {
     const DAY: i64 = 24 * 60 * 60;
 
     #[test]
-    fn a_renewal_is_overdue_when_a_quarter_of_the_life_is_left_and_three_weeks_at_most() {
+    fn renewal_is_due_a_quarter_lifetime_but_at_most_three_weeks_before_expiry() {
         for (days, left) in [(1, DAY / 4), (8, 2 * DAY), (90, 21 * DAY), (3650, 21 * DAY)] {
             let life = |subject: &str, days| Life {
                 subject: subject.to_owned(),

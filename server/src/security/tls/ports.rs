@@ -1,4 +1,4 @@
-//! What this server shows at its ports that speak TLS.
+//! The credentials that this server presents on its TLS ports.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// `addresses`: those at which the other servers look for this one.
+    /// Loads the credentials. `addresses` are the addresses at which peers connect to this server.
     pub(crate) fn load(config: &Config, addresses: &[String]) -> Result<Self, TlsError> {
         let config = &config.tls;
         let load = |settings: &Option<TlsPortSettings>| -> Result<_, TlsError> {
@@ -51,16 +51,16 @@ impl ServerTls {
         CredentialSet(all.cloned().collect())
     }
 
-    /// Reads all files again. What cannot be used changes nothing, and is told.
+    /// Reloads all files. An unusable file is reported, and the previous credentials stay in use.
     ///
     /// # Errors
     ///
-    /// [`TlsError`]: of the first that cannot be used.
+    /// [`TlsError`] for the first file that cannot be used.
     pub fn reload(&self) -> Result<bool, TlsError> {
         self.with(&HttpTls::default()).reload()
     }
 
-    /// When the first certificate expires, in seconds since 1970.
+    /// Returns the earliest certificate expiry, in seconds since 1970.
     pub fn expires_at(&self) -> Option<i64> {
         self.with(&HttpTls::default()).expires_at()
     }
@@ -100,7 +100,7 @@ impl CredentialSet {
         self.0.iter().filter_map(|it| it.omission()).collect()
     }
 
-    /// Takes changed files into use for as long as the guard is kept.
+    /// Reloads changed files until the guard is dropped.
     pub(crate) fn follow(&self) -> DropGuard {
         let stop = CancellationToken::new();
         for credentials in &self.0 {

@@ -1,7 +1,7 @@
-//! Encryption by password, as PKCS #12 and PKCS #8 have it: the old ways and the present ones.
+//! Password-based encryption in PKCS #12 and PKCS #8, with both legacy and current schemes.
 //!
-//! OpenSSL 1 and Java 8 encrypt by 3DES and RC2, with keys from a scheme of PKCS #12 (RFC 7292, appendix
-//! B); those after them by AES, with keys from PBKDF2 (RFC 8018).
+//! OpenSSL 1 and Java 8 use 3DES and RC2, with the key derivation of PKCS #12 (RFC 7292, appendix
+//! B). Later versions use AES with PBKDF2 (RFC 8018).
 
 use std::num::NonZeroU32;
 
@@ -17,7 +17,7 @@ use tokio_rustls::rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use super::Fault;
 use crate::security::tls::der::{Reader, tag};
 
-/// A hundred times what programs use. It takes a few seconds.
+/// A hundred times the count that common tools use. This many iterations take a few seconds.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
 /// `PBES2`, 1.2.840.113549.1.5.13.
@@ -31,11 +31,11 @@ const HMAC: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 2];
 const AES: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 1];
 const TRIPLE_DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 3, 7];
 
-/// A private key of PKCS #8, encrypted or not.
+/// Reads a PKCS #8 private key, decrypting it if necessary.
 pub(super) fn decrypt_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, Fault> {
     let mut fields = Reader::new(bytes).enter(tag::SEQUENCE)?;
     let first = fields.element()?;
-    // A plain one begins with its version, an encrypted one with the algorithm.
+    // An unencrypted key begins with its version, an encrypted key with the algorithm.
     let key = match first.tag {
         tag::INTEGER => bytes.to_vec(),
         tag::SEQUENCE => decrypt(first.value, fields.take(tag::OCTET_STRING)?, password)?,
@@ -44,7 +44,7 @@ pub(super) fn decrypt_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<
     Ok(PrivatePkcs8KeyDer::from(key).into())
 }
 
-/// `algorithm` is what is in the `AlgorithmIdentifier`.
+/// Decrypts `bytes`. `algorithm` is the contents of the `AlgorithmIdentifier`.
 pub(super) fn decrypt(algorithm: &[u8], bytes: &[u8], password: &str) -> Result<Vec<u8>, Fault> {
     let mut fields = Reader::new(algorithm);
     let scheme = fields.take(tag::OID)?;
@@ -122,7 +122,7 @@ fn decrypt_by_pkcs12(
     first_of(password, decrypt)
 }
 
-/// Tries the password in each way in which programs have written it.
+/// Tries each encoding of the password that tools are known to use.
 pub(super) fn first_of<T>(
     password: &str,
     attempt: impl Fn(&[u8]) -> Result<T, Fault>,
@@ -130,7 +130,7 @@ pub(super) fn first_of<T>(
     let mut bytes: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
     bytes.extend([0, 0]);
     match attempt(&bytes) {
-        // No password is an empty text to some, and nothing at all to others.
+        // Some tools encode an empty password as a terminator only, others as zero bytes of input.
         Err(Fault::WrongPassword) if password.is_empty() => attempt(&[]),
         outcome => outcome,
     }
@@ -144,7 +144,7 @@ pub(super) fn iterations(number: u32) -> Result<NonZeroU32, Fault> {
     }
 }
 
-/// Wrong padding means a wrong key, nearly always.
+/// Invalid padding almost always means a wrong password.
 fn decrypt_cbc<C>(key: &[u8], iv: &[u8], bytes: &[u8]) -> Result<Vec<u8>, Fault>
 where
     C: BlockCipherDecrypt + KeyInit,
@@ -155,7 +155,7 @@ where
         .map_err(|_| Fault::WrongPassword)
 }
 
-/// What bytes are derived for; each gets others.
+/// The purpose of derived bytes. Each purpose yields different bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     Key = 1,
@@ -163,7 +163,7 @@ pub(super) enum Purpose {
     Integrity = 3,
 }
 
-/// Bytes from a password (RFC 7292, appendix B.2).
+/// Derives `length` bytes from a password (RFC 7292, appendix B.2).
 pub(super) fn derive(
     hash: &'static digest::Algorithm,
     purpose: Purpose,
@@ -193,7 +193,7 @@ pub(super) fn derive(
             derived.truncate(length);
             return derived;
         }
-        // Each block of the input becomes its sum with the digest and one.
+        // Add the digest plus one to each block of the input.
         for block in input.chunks_mut(block) {
             let mut carry = 1;
             let summand = round.as_ref().iter().cycle().take(block.len());

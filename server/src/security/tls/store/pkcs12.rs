@@ -1,4 +1,4 @@
-//! PKCS #12 (RFC 7292): bags of certificates and keys, encrypted, and a code over all of it.
+//! Reads PKCS #12 files (RFC 7292): encrypted bags of certificates and keys, protected by a MAC.
 
 use ring::{digest, hmac};
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -13,7 +13,7 @@ const CONTENT: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7];
 const BAG: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 10, 1];
 /// `x509Certificate`, 1.2.840.113549.1.9.22.1.
 const X509: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 22, 1];
-/// 2.16.840.1.113894.746875.1.1, by which Java marks the certificates that it believes others by.
+/// 2.16.840.1.113894.746875.1.1, the attribute with which Java marks trusted certificates.
 const TRUSTED: &[u8] = &[
     0x60, 0x86, 0x48, 1, 0x86, 0xf9, 0x66, 0xad, 0xca, 0x7b, 1, 1,
 ];
@@ -29,7 +29,8 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, Fault> {
     }
     let (kind, safe) = content_info(file.enter(tag::SEQUENCE)?)?;
     if kind != 1 {
-        // Signed by a certificate instead of a password.
+        // Public-key integrity mode, which uses a signature instead of a password, is not
+        // supported.
         return Err(Fault::UnknownEncryption);
     }
     let safe = octets(safe)?;
@@ -51,7 +52,7 @@ pub(super) fn read(bytes: &[u8], password: &str) -> Result<Contents, Fault> {
     Ok(found.contents())
 }
 
-/// The last number of its type, and the content.
+/// Parses a `ContentInfo` into the last number of its type OID and its content.
 fn content_info<'a>(mut info: Reader<'a>) -> Result<(u8, Reader<'a>), Fault> {
     match info.take(tag::OID)?.strip_prefix(CONTENT) {
         Some([kind]) => Ok((*kind, info.enter(tag::context(0))?)),
@@ -59,7 +60,7 @@ fn content_info<'a>(mut info: Reader<'a>) -> Result<(u8, Reader<'a>), Fault> {
     }
 }
 
-/// An octet string, in one piece or several.
+/// Reads a primitive or constructed octet string.
 fn octets(mut content: Reader<'_>) -> Result<Vec<u8>, Fault> {
     const IN_PIECES: u8 = tag::OCTET_STRING | 0x20;
     let whole = content.element()?;
@@ -97,7 +98,7 @@ fn decrypted(mut content: Reader<'_>, password: &str) -> Result<Vec<u8>, Fault> 
     }
 }
 
-/// Compares the code over the contents: that is how a wrong password is told from a damaged file.
+/// Verifies the MAC over the contents, which distinguishes a wrong password from a damaged file.
 fn check(mut code: Reader<'_>, safe: &[u8], password: &str) -> Result<(), Fault> {
     let mut expected = code.enter(tag::SEQUENCE)?;
     let algorithm = expected.enter(tag::SEQUENCE)?.take(tag::OID)?;
@@ -115,7 +116,7 @@ fn check(mut code: Reader<'_>, safe: &[u8], password: &str) -> Result<(), Fault>
         (_, Some([1])) => (&digest::SHA256, hmac::HMAC_SHA256),
         (_, Some([2])) => (&digest::SHA384, hmac::HMAC_SHA384),
         (_, Some([3])) => (&digest::SHA512, hmac::HMAC_SHA512),
-        // Newer ways to make the code. What is encrypted tells a wrong password, too.
+        // Skip newer MAC algorithms. Decryption also detects a wrong password.
         _ => return Ok(()),
     };
     first_of(password, |password| {
@@ -128,7 +129,7 @@ fn check(mut code: Reader<'_>, safe: &[u8], password: &str) -> Result<(), Fault>
 #[derive(Default)]
 struct Found {
     contents: Contents,
-    /// Those that Java has marked.
+    /// The certificates that Java has marked as trusted.
     marked: Vec<CertificateDer<'static>>,
 }
 
@@ -156,15 +157,15 @@ impl Found {
                         _ => self.contents.certificates.push(certificate),
                     }
                 }
-                // Revocation lists, passwords, bags of bags.
+                // Ignore revocation lists, secrets and nested bags.
                 _ => {}
             }
         }
         Ok(())
     }
 
-    /// Without a mark and without a key, a file of certificates can only be there to trust them: OpenSSL
-    /// makes such files.
+    /// Treats all certificates as trusted if the file has no trust marks and no key. Such a file
+    /// can only be a trust store; OpenSSL creates them.
     fn contents(mut self) -> Contents {
         self.contents.trusted = match self.marked.is_empty() && self.contents.keys.is_empty() {
             true => self.contents.certificates.clone(),
