@@ -8,7 +8,7 @@ use crate::command::Connection;
 use crate::error::OpError;
 use crate::kv;
 
-/// The result of one command: the reply to its origin, the changes of the tree, and the change of a
+/// The result of one command: the reply to its origin, and its changes to the tree and to a
 /// session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
@@ -18,20 +18,20 @@ pub struct Applied {
     pub session: Option<SessionEvent>,
 }
 
-/// The answer to the origin of a command.
+/// The reply to the origin of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Of `OpenSession` and `AttachSession`; `None` when there is no such session, or the password
-    /// is wrong.
+    /// The reply to `OpenSession` and `AttachSession`; `None` if the session does not exist or the
+    /// password is wrong.
     Session(Option<SessionGrant>),
-    /// Of a write and of `CloseSession`.
+    /// The reply to a write or `CloseSession`.
     Write(Result<Response<'static>, OpError>),
-    /// The leader's own commands have no one to reply to.
+    /// No reply, because the command did not come from a client.
     Nobody,
-    /// The command was not the next of its connection, and so it has not been looked at: it is as if
-    /// it were not in the log.
+    /// The command was out of sequence for its connection and was ignored, as if it were not in the
+    /// log.
     Void,
-    /// Of a command of the key-value store.
+    /// The reply to a key-value command.
     Kv(Result<kv::Answer, kv::Error>),
 }
 
@@ -42,14 +42,14 @@ pub struct SessionGrant {
     pub timeout_ms: i32,
 }
 
-/// One change of the tree, with the ACL that decides who may hear of it.
+/// One change to the tree, with the ACLs that determine which clients may be notified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub kind: ChangeKind,
     pub path: Arc<str>,
     /// The znode's ACL: the new one for a create, the last one for a delete. Empty allows everyone.
     pub acl: Arc<[Acl]>,
-    /// The parent's ACL, for the event about its children; for `DataChanged` it is not used.
+    /// The parent's ACL, for the children event. Unused for `DataChanged`.
     pub parent_acl: Arc<[Acl]>,
 }
 
@@ -60,20 +60,20 @@ pub enum ChangeKind {
     DataChanged,
 }
 
-/// The change of a session: for those who keep its timer and its connection.
+/// A change to a session, for the code that manages its timer and its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionEvent {
-    /// Opened, or attached to a connection: its timer starts anew with this timeout.
+    /// The session was opened or attached to a connection. Its timer restarts with this timeout.
     Attached {
         session: SessionId,
         connection: Connection,
         timeout_ms: i32,
-        /// The command that attached it, which an expiry has to name.
+        /// The zxid of the attaching command, which an expiry must match.
         attached_at: Zxid,
-        /// The connection that lost it, which is to be closed.
+        /// The session's previous connection, which must be closed.
         from: Option<Connection>,
     },
-    /// It showed life after the leader had found it expired, and lives on.
+    /// The session was active after the leader proposed its expiry, so it stays open.
     Spared { session: SessionId },
     /// Closed by its client, or expired.
     Ended {

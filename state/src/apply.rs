@@ -1,9 +1,9 @@
 //! Applies committed commands to the replicated state.
 //!
-//! [`State::apply`] is the only way to change a [`State`]. Equal states given equal commands become
-//! equal states: no clock, no randomness, no iteration over unordered maps. A refusal ([`OpError`])
-//! is a result like any other; it uses up its zxid, so that replicas agree on numbering. What they
-//! cannot agree on (a full disk, say) never reaches this module: the server stops instead.
+//! [`State::apply`] is the only way to change a [`State`]. It is deterministic: it uses no clock, no randomness and no
+//! iteration over unordered maps. A refusal ([`OpError`]) is an ordinary result and consumes its zxid, so that replicas
+//! agree on numbering. Failures that can differ between replicas, such as a full disk, never reach this module: the
+//! server stops instead.
 
 use std::borrow::Cow;
 
@@ -44,7 +44,7 @@ impl State {
         applied
     }
 
-    /// Loads the znodes that these commands set into the processor's cache, so that applying the commands takes less time.
+    /// Prefetches the znodes that these commands set into the CPU cache, to speed up applying them.
     pub fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
         let writes = commands.filter_map(|command| match &command.action {
             Action::Write {
@@ -56,8 +56,8 @@ impl State {
         self.tree.prefetch(&writes.collect::<Vec<_>>());
     }
 
-    /// Returns the reply that applying a write would give now, if the write fails before it has passed a permission to
-    /// change the tree. `None` does not mean that it would succeed.
+    /// Returns the reply that a write would get now, if it fails before passing a permission check to change the tree.
+    /// `None` does not mean that the write would succeed.
     pub fn refusal(&self, command: &Command) -> Option<Result<Response<'static>, OpError>> {
         let Action::Write {
             session,
@@ -155,12 +155,13 @@ impl State {
         timeout_ms: i32,
         password: Password,
     ) -> Applied {
-        // No zxid comes twice, so neither does an id.
+        // Zxids are unique, so session ids are too.
         let id = Session::id_of(origin.connection.server, zxid)
             .filter(|id| self.sessions.get(*id).is_none());
         match id {
             Some(id) => {
-                // Where sessions are to outlive a return to ZooKeeper. The id is known only here.
+                // An empty password requests ZooKeeper's, so that the session survives a migration back to ZooKeeper.
+                // That password depends on the id, which is known only here.
                 let password = match password == Password::default() {
                     true => Password::of_zookeeper(id),
                     false => password,
@@ -192,7 +193,7 @@ impl State {
         )
     }
 
-    /// Gives the session to its connection, and takes it from the one it had.
+    /// Attaches the session to its new connection, detaching it from the previous one.
     fn grant(&mut self, session: Session, before: Option<Session>) -> Applied {
         self.sessions.put(session);
         Applied {
@@ -223,8 +224,8 @@ impl State {
         self.end_session(zxid, id, false, Reply::Write(Ok(Response::Empty)))
     }
 
-    /// A session lives on if it was attached again, or has written, after the leader found it
-    /// expired: the client was told so, or will be.
+    /// Expires a session, unless it was reattached or has written since the leader found it timed out. In that case the
+    /// client has been, or will be, sent a successful response.
     fn expire_session(
         &mut self,
         zxid: Zxid,
@@ -309,8 +310,7 @@ impl State {
         }
     }
 
-    /// Refuses, before the session is looked at, whatever the request alone decides, as ZooKeeper
-    /// does.
+    /// Executes a write. As in ZooKeeper, errors that depend only on the request take precedence over session errors.
     fn judge(
         &mut self,
         author: &Author<'_>,

@@ -1,8 +1,8 @@
-//! The invariants of every state, whatever commands made it.
+//! Checks the invariants that every state must satisfy.
 //!
-//! [`State::audit`] walks through all of a state and recomputes what each apply keeps in step: sums,
-//! digest, indexes, lists. For tools that look at a server's files and for tests: it takes time that
-//! grows with the state, so a server does not do it while it serves. It changes nothing.
+//! [`State::audit`] walks the whole state and recomputes everything that is maintained
+//! incrementally: totals, digest, indexes and lists. It modifies nothing. Its cost grows with the
+//! state, so it is meant for offline tools and tests, not for a running server.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use crate::kv::Store;
 use crate::sessions::Session;
 use crate::state::{State, digest_of_incarnations};
 
-/// A violated invariant, and its place.
+/// A violated invariant and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
     /// The znode or other subject.
@@ -25,7 +25,7 @@ impl fmt::Display for Flaw {
     }
 }
 
-/// The violations found so far, up to a number.
+/// The violations found so far, up to a limit.
 pub(crate) struct Flaws {
     found: Vec<Flaw>,
     max: usize,
@@ -41,7 +41,7 @@ impl Flaws {
         }
     }
 
-    /// Notes `what` unless it `holds`.
+    /// Records the violation `what` unless `holds` is true.
     pub(crate) fn check(&mut self, holds: bool, place: &str, what: &str) {
         if !holds {
             self.add(place, what);
@@ -54,15 +54,15 @@ impl Flaws {
 }
 
 impl State {
-    /// Finds up to `max` contradictions; none in a state that is sound:
+    /// Returns up to `max` violations of these invariants:
     ///
-    /// - every ephemeral has its session, and no children; every session lists its ephemerals;
-    /// - a znode has one parent, which lists it once; names are unique and lead to their znodes;
-    /// - a parent has seen at least as many children as it has, and a change as late as any of them:
-    ///   its sequential numbers never repeat;
-    /// - a quota is counted where a client has set one, and nowhere else;
-    /// - nothing comes from after the last command;
-    /// - the sums and the digest are those of what is there.
+    /// - every ephemeral has a live session and no children; every session lists its ephemerals;
+    /// - a znode has one parent, which lists it once; names are unique and resolve to their znodes;
+    /// - a parent's creation count is at least its child count, so sequence numbers never repeat,
+    ///   and its `pzxid` is no older than any of its children;
+    /// - quota usage is tracked exactly where a client has set a quota;
+    /// - no zxid is later than the last applied one;
+    /// - the totals and the digest match the contents.
     pub fn audit(&self, max: usize) -> Vec<Flaw> {
         let mut flaws = Flaws {
             found: Vec::new(),

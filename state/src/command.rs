@@ -1,8 +1,8 @@
 //! Commands: the contents of one log entry, and their stored form.
 //!
-//! A [`Command`] carries everything that decides its effect, including the time, so that all replicas apply it alike. It is
-//! stored as one version byte, the time in eight bytes, and MessagePack: the leader sets the time of a command that another
-//! server has encoded.
+//! A [`Command`] carries everything that determines its effect, including the time, so that all replicas apply it
+//! identically. It is stored as one version byte, the time in eight bytes, and MessagePack. The fixed offset lets the
+//! leader set the time of a command that another server has encoded.
 //!
 //! [`Command`] and [`Action`] may change, but their stored form may not: it consists of the names of variants and the order
 //! of fields.
@@ -25,7 +25,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv;
 
-/// The version in front of a stored command: the lowest that can hold it, so that earlier releases read all that they can apply.
+/// Format versions of stored commands. Each command is stored with the lowest version that can represent it, so that
+/// earlier releases can read every command that they can apply.
 pub mod version {
     /// The commands of the first release.
     pub const BASE: u8 = 1;
@@ -44,10 +45,10 @@ pub mod version {
 /// The time follows the version, little-endian.
 const TIME: std::ops::Range<usize> = 1..9;
 
-/// The approximate size of a command beside the client's data, with one or two identities.
+/// The approximate size of a command excluding the client's data, with one or two identities.
 const OVERHEAD_BYTES: usize = 160;
 
-/// One request, or one decision of the leader, in the order of the log.
+/// A client request or a decision of the leader, as stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The leader's wall clock in milliseconds since 1970. It may go backwards between commands.
@@ -57,8 +58,8 @@ pub struct Command {
     pub action: Action,
 }
 
-/// A socket of one server. Numbers are never reused, not by a later run of the server either, so an
-/// entry that is applied again after a restart finds no connection to answer.
+/// Identifies a connection to one server. Numbers are never reused, even across restarts, so an entry that is replayed
+/// after a restart has no connection to reply to.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -78,20 +79,20 @@ pub struct Origin {
     pub sequence: u64,
 }
 
-/// Settings of the proposing server that decide a result: they travel with the command, because
-/// replicas must not decide by their own.
+/// Settings of the proposing server that affect a command's result. They are stored in the command, because replicas
+/// with different local settings would diverge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules {
     /// `skipACL`: permissions are not checked.
     pub skip_acl: bool,
-    /// `enforceQuota`: hard quotas refuse.
+    /// `enforceQuota`: writes that exceed a hard quota are rejected.
     pub enforce_quota: bool,
     /// `extendedTypesEnabled=false`: TTL modes are not implemented.
     pub ttl_disabled: bool,
-    /// Clients may authenticate by certificate, so ACLs may name them by it.
+    /// Clients may authenticate by certificate, so ACLs may use the `x509` scheme.
     pub x509_enabled: bool,
-    /// Clients may authenticate by SASL, so ACLs may name them by it. Stored only where it is true:
-    /// versions from before it read all other commands, see [`Action::relevant_rules`].
+    /// Clients may authenticate by SASL, so ACLs may use the `sasl` scheme. Stored only if true, so that earlier
+    /// releases can read all other commands; see [`Action::relevant_rules`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sasl_enabled: bool,
 }
@@ -99,11 +100,10 @@ pub struct Rules {
 /// The effect of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Opens a session for the origin's connection. Its id is made of the origin's server and the
-    /// zxid, so it is unique for ever.
-    /// With an empty password the session gets the one that ZooKeeper would give it.
+    /// Opens a session for the origin's connection. The id is built from the origin's server and the zxid, so it is
+    /// never reused. With an empty password, the session gets the one that ZooKeeper would generate.
     OpenSession { timeout_ms: i32, password: Password },
-    /// Gives an existing session to the origin's connection, and takes it from the one that had it.
+    /// Moves an existing session to the origin's connection.
     AttachSession {
         session: SessionId,
         password: SentPassword,
@@ -111,38 +111,38 @@ pub enum Action {
     },
     /// The client ends its session.
     CloseSession { session: SessionId },
-    /// The leader found the session silent for its timeout. Without effect if the session was
-    /// attached after `attached_at`, or has written since: the leader had not seen that yet.
+    /// Expires a session that the leader found idle for its timeout. Has no effect if the session was attached after
+    /// `attached_at` or has written since, which the leader had not yet seen.
     ExpireSession {
         session: SessionId,
         attached_at: Zxid,
-        /// [`Session::next_sequence`](crate::Session::next_sequence) as the leader saw it; `None`: it is
-        /// to end whatever it has written.
+        /// [`Session::next_sequence`](crate::Session::next_sequence) as the leader saw it. With `None`, the session
+        /// expires even if it has written since.
         #[serde(default)]
         next_sequence: Option<u64>,
     },
     /// A client's write.
     Write {
         session: SessionId,
-        /// The identities that the connection had proved when the request came in.
+        /// The connection's authenticated identities when the request arrived.
         identities: Arc<[Id]>,
         write: Write,
         /// Whether its requests to raise a znode's numbers take effect. See [`Action::enable_advances`].
         #[serde(skip)]
         advances_enabled: bool,
     },
-    /// Deletes those of these containers and TTL znodes that are still due.
+    /// Deletes the listed containers and TTL znodes that are still due for deletion.
     Reap {
         paths: Vec<String>,
         /// `znode.container.maxNeverUsedIntervalMs`; 0 spares containers that never had a child.
         never_used_ms: i64,
     },
-    /// Changes nothing. The origin's server is told when it is applied: what that server proposed
-    /// before it, and has not been applied, never will be.
+    /// Changes nothing, but notifies the origin's server when it is applied. Any earlier proposal of that server that
+    /// has not been applied by then never will be.
     Marker { run: u32, epoch: u64 },
-    /// The leader has met this server for the first time, with this incarnation of its data.
+    /// Records the incarnation of a server's data when the leader first sees that server.
     Admit { server: u64, incarnation: u64 },
-    /// For the key-value store. It is in the log only if all members know it. Use [`Action::of_kv`] for a client's request.
+    /// A key-value command, logged only if all members support it. Use [`Action::of_kv`] for a client's request.
     Kv(Box<kv::Command>),
     /// Compacts the history that an import has copied so far.
     #[serde(skip)]
@@ -153,7 +153,7 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportCompaction {
     pub caller: kv::Caller,
-    /// It has no effect, but is part of the stored form.
+    /// Has no effect, but is part of the stored form.
     quota_bytes: u64,
     pub(crate) import_id: u64,
     /// Earlier revisions can no longer be read. From 1 to 2^63.
@@ -256,17 +256,17 @@ pub enum Write {
     SetAcl(request::SetAcl),
     Multi(Vec<MultiOp>),
     Reconfig(request::Reconfig),
-    /// It is in the log only if all members know it.
+    /// An extended write, logged only if all members support it.
     Extended(ExtendedWrite),
 }
 
 impl Write {
-    /// Whether an ACL that it asks for has an entry for somebody of this scheme.
+    /// Returns true if an ACL in this write has an entry for a grantee of `scheme`.
     pub fn names_scheme(&self, scheme: &str) -> bool {
         self.acl_entries().any(|entry| entry.grantee().0 == scheme)
     }
 
-    /// Whether the first releases cannot apply it.
+    /// Returns true if the write uses an extension that the first releases cannot apply.
     pub fn is_extended(&self) -> bool {
         let is_extended = |op: &MultiOp| matches!(op, MultiOp::Extended(_));
         matches!(self, Self::Extended(_))
@@ -274,7 +274,7 @@ impl Write {
             || self.acl_entries().any(AclEntry::is_inherited)
     }
 
-    /// Has no recursive delete take more than so many znodes.
+    /// Limits each recursive delete to at most `znodes_max` znodes.
     pub fn limit_deletes(&mut self, znodes_max: i32) {
         let limit = |write: &mut ExtendedWrite| {
             if let ExtendedWrite::RemoveRecursive(top) = write
@@ -322,7 +322,7 @@ impl Write {
     }
 }
 
-/// A log entry that is no command of this version.
+/// An error encoding a command, or decoding a log entry as a command.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     #[error("the entry is empty")]
@@ -340,12 +340,12 @@ pub enum CommandError {
 }
 
 impl Command {
-    /// The stored form. `payload_bytes` is about how much of it is the client's data: a hint, so
-    /// that the buffer need not grow.
+    /// Returns the stored form. `payload_bytes` is the approximate size of the client's data, used to preallocate the
+    /// buffer.
     ///
     /// # Errors
     ///
-    /// [`CommandError::Encode`], which no command built from a decoded request meets.
+    /// [`CommandError::Encode`], which cannot occur for a command built from a decoded request.
     pub fn encode(&self, payload_bytes: usize) -> Result<Bytes, CommandError> {
         self.encode_from(payload_bytes, None)
     }
@@ -397,7 +397,7 @@ impl Command {
     ///
     /// # Errors
     ///
-    /// [`CommandError`]: these bytes are no command of this version.
+    /// [`CommandError`] if the bytes are not a command that this release can read.
     pub fn set_time(stored: &mut [u8], time_ms: i64) -> Result<(), CommandError> {
         split(stored)?;
         stored[TIME].copy_from_slice(&time_ms.to_le_bytes());
@@ -421,7 +421,7 @@ pub struct CommandDecoder {
 }
 
 impl CommandDecoder {
-    /// The command may share the memory of `stored`.
+    /// Decodes a command, which may share the memory of `stored`.
     ///
     /// # Errors
     ///
@@ -441,7 +441,7 @@ impl CommandDecoder {
     }
 }
 
-/// The time and what follows it.
+/// Splits a stored command into its time and its MessagePack body.
 fn split(stored: &[u8]) -> Result<(i64, &[u8]), CommandError> {
     match stored.split_first() {
         None => Err(CommandError::Empty),

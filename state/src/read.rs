@@ -1,7 +1,7 @@
-//! Reads: straight from the tree, without a copy where the answer can borrow.
+//! Reads, served directly from the tree. Responses borrow from it where possible.
 //!
-//! A path is not checked: one that is ill-formed leads nowhere, and the empty one to the root, as in
-//! ZooKeeper. Existence is judged before permission.
+//! Paths are not validated: as in ZooKeeper, a malformed path matches no znode, and the empty path is the root.
+//! Existence is checked before permissions.
 
 use std::borrow::Cow;
 
@@ -15,19 +15,18 @@ use crate::tree::acl::masked;
 use crate::tree::nodes::NodeId;
 use crate::tree::znode::Znode;
 
-/// The approximate limit on the answer to a multiRead: a frame of 1 MB can name 60,000 reads of 1
-/// MB each. As much as may wait for a client by default; Java's clients refuse answers above 1 MB
-/// anyway.
+/// The approximate size limit of a multiRead response, since a 1 MB frame can request 60,000 reads of 1 MB each. It
+/// equals the default limit on a client's unsent bytes. Java clients reject responses above 1 MB anyway.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
-/// Its parts have looked at no more znodes and changes than this when another begins: they may answer with next to nothing,
-/// and no write is applied meanwhile.
+/// A multiRead fails if it has examined more znodes and changes than this when its next operation starts. The size
+/// limit does not bound that work, and no write is applied during it.
 const MULTI_READ_LOOKS_MAX: usize = 2_000_000;
 
-/// A page fits what every client takes.
+/// The maximum size of a page, small enough for every client to accept.
 pub(crate) const PAGE_BYTES_MAX: usize = 1_000_000;
 
-/// A client's read, as requested. The paths are as it sent them.
+/// A client's read request, with the paths as sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
     Exists {
@@ -45,7 +44,7 @@ pub enum Query {
     GetChildren2 {
         path: String,
     },
-    /// How many descendants there are. Counting takes time in proportion.
+    /// Counts the descendants, in time proportional to their number.
     GetAllChildrenNumber {
         path: String,
     },
@@ -58,7 +57,7 @@ pub enum Query {
 }
 
 impl Query {
-    /// One operation of a multiRead as if it were alone.
+    /// Converts one operation of a multiRead to a standalone query.
     pub fn of_part(op: &ReadOp) -> Self {
         match op.clone() {
             ReadOp::GetData(r) => Self::GetData { path: r.path },
@@ -79,7 +78,7 @@ pub struct Reader<'a> {
 }
 
 impl State {
-    /// Answers a query from the state as it is.
+    /// Answers a query from the current state.
     ///
     /// # Errors
     ///
@@ -89,7 +88,7 @@ impl State {
         self.read_within(query, reader, usize::MAX)
     }
 
-    /// As [`Self::read`], with a bound on the answer.
+    /// Like [`Self::read`], with a limit on the size of the response.
     ///
     /// # Errors
     ///
@@ -164,7 +163,7 @@ impl State {
         }
     }
 
-    /// Each operation succeeds or fails for itself.
+    /// Executes a multiRead, in which each operation succeeds or fails independently.
     fn read_all(
         &self,
         ops: &[ReadOp],
@@ -180,7 +179,7 @@ impl State {
                 looks += self.looks_of(read, reader);
             }
             let answer = self.read_within(&Query::of_part(op), reader, room);
-            // A header, a stat, and what a name costs until it is sent.
+            // Count a header, a stat, and the memory that each name takes until it is sent.
             let bytes = 80 + answer.as_ref().map_or(0, |answer| answer_bytes(answer, 24));
             if bytes > room || answer == Err(OpError::AnswerTooLarge) {
                 return Err(OpError::AnswerTooLarge);
@@ -192,7 +191,7 @@ impl State {
                 (ReadOp::GetChildren(_), Ok(Response::Strings(children))) => {
                     MultiResult::GetChildren { children }
                 }
-                // Also a filtered list, as Keeper has it.
+                // This includes filtered lists, as in ClickHouse Keeper.
                 (_, Ok(list @ Response::Children { .. })) => {
                     MultiResult::Extended(OpCode::GetChildren2, list)
                 }
@@ -203,7 +202,7 @@ impl State {
         Ok(Response::Multi(results))
     }
 
-    /// Digests are shown in full to those only who may change the ACL.
+    /// Digest hashes are masked unless the reader may change the ACL.
     fn read_acl(&self, path: &str, reader: &Reader<'_>) -> Result<Response<'_>, OpError> {
         let (id, znode) = self.allowed(path, Perms::READ.union(Perms::ADMIN), reader)?;
         let acl = self.tree.acl(id);
@@ -271,7 +270,7 @@ fn sorted_within<'a>(
     Ok(sorted)
 }
 
-/// About how many bytes an answer has beside a stat, if a name takes so many beside its own.
+/// Estimates the size of a response, excluding its stat, with an overhead of `per_name` bytes per name.
 pub fn answer_bytes(answer: &Response<'_>, per_name: usize) -> usize {
     let of_names = |names: &[String]| -> usize { names.iter().map(|it| per_name + it.len()).sum() };
     let of_data = |data: Option<&[u8]>| data.map_or(0, <[u8]>::len);

@@ -1,9 +1,9 @@
 //! The replicated session table, with the connection of each session.
 //!
-//! A session follows its newest connection. Commands that an older one proposed are refused wherever
-//! they stand in the log. Of the newest one's, only the next in order counts: one that comes again,
-//! or after a gap, is void, and the server that proposed it may propose it in its turn. So a client's
-//! writes take effect in the order sent, and each once.
+//! A session belongs to its newest connection. Commands from an older connection that follow the
+//! move in the log are rejected. Of the newest connection's commands, only the next in sequence
+//! takes effect: a duplicate, or a command after a gap, is void, and its server may propose it
+//! again in order. A client's writes therefore take effect in the order sent, and only once.
 
 use hashbrown::HashTable;
 use quorate_protocol::{Password, SessionId, Zxid};
@@ -18,10 +18,10 @@ use crate::pages::{Indexes, Pages};
 pub struct Session {
     id: SessionId,
     password: Password,
-    /// As negotiated with the connection it is attached to.
+    /// The timeout negotiated with the current connection.
     pub timeout_ms: i32,
     connection: Connection,
-    /// The command that attached it to its connection.
+    /// The zxid of the command that attached the session to its connection.
     pub attached_at: Zxid,
     next_sequence: u64,
 }
@@ -29,7 +29,7 @@ pub struct Session {
 /// Why a command of a session has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Inadmissible {
-    /// It has come before, or one before it is missing. Not answered.
+    /// The command is a duplicate, or an earlier one is missing. It gets no response.
     OutOfOrder,
     /// Answered with this error.
     Refused(OpError),
@@ -50,7 +50,7 @@ impl Session {
         self.id
     }
 
-    /// The connection whose commands count.
+    /// Returns the connection that currently owns the session.
     pub fn connection(&self) -> Connection {
         self.connection
     }
@@ -64,7 +64,7 @@ impl Session {
         self.password.matches(password.as_bytes())
     }
 
-    /// The number that the next command of its connection has to have.
+    /// Returns the sequence number that the connection's next command must have.
     pub fn next_sequence(&self) -> u64 {
         self.next_sequence
     }
@@ -87,8 +87,9 @@ impl Session {
         }
     }
 
-    /// The id of a session that is opened by `zxid`: never given twice, positive, the server's
-    /// number on top. Seven bits of it, because clients take the eighth for a sign.
+    /// Returns the id of the session opened by `zxid`: unique, positive, and with the server's
+    /// number in the top byte. Only seven bits of that number are used, because clients treat the
+    /// eighth as a sign.
     pub fn id_of(server: u64, zxid: Zxid) -> Option<SessionId> {
         let id = ((server & 0x7f) << 56) | (zxid.0.cast_unsigned() & 0x00ff_ffff_ffff_ffff);
         SessionId::new(id.cast_signed())
@@ -141,7 +142,7 @@ impl Sessions {
         self.slots.iter().flatten()
     }
 
-    /// Adds a session, or puts it in place of the one with its id.
+    /// Adds a session, or replaces the one with the same id.
     pub(crate) fn put(&mut self, session: Session) {
         let index = self.find(session.id).unwrap_or_else(|| {
             let index = self.indexes.take();

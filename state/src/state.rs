@@ -19,7 +19,7 @@ pub struct State {
     pub(crate) last_zxid: Zxid,
     pub(crate) tree: DataTree,
     pub(crate) sessions: Sessions,
-    /// The servers that have been admitted, and with which incarnation of their data.
+    /// The admitted servers, each with the incarnation of its data.
     pub(crate) incarnations: BTreeMap<u64, u64>,
     pub(crate) kv: Option<Box<Store>>,
     pub(crate) history: History,
@@ -32,7 +32,7 @@ impl Default for State {
 }
 
 impl State {
-    /// The state at birth: no session, and the system znodes alone.
+    /// Creates the initial state, with no sessions and only the system znodes.
     pub fn new() -> Self {
         Self {
             last_zxid: Zxid::ZERO,
@@ -44,29 +44,29 @@ impl State {
         }
     }
 
-    /// The last command applied, refused ones included, or entry skipped.
+    /// Returns the zxid of the last entry that was applied, refused or skipped.
     pub fn last_zxid(&self) -> Zxid {
         self.last_zxid
     }
 
-    /// Takes note of an entry of the log that is no command.
+    /// Advances past a log entry that is not a command.
     pub fn skip(&mut self, zxid: Zxid) {
         self.advance(zxid, &[]);
     }
 
-    /// An entry has been applied.
+    /// Records that an entry has been applied.
     pub(crate) fn advance(&mut self, zxid: Zxid, changes: &[Change]) {
         self.history.note(self.last_zxid, zxid, changes);
         self.last_zxid = zxid;
     }
 
-    /// The ACL of a znode, if it exists. A path that is none leads nowhere.
+    /// Returns the ACL of a znode, or `None` if it does not exist or the path is malformed.
     pub fn node_acl(&self, path: &str) -> Option<Arc<[Acl]>> {
         let found = self.tree.find(path)?;
         Some(Arc::clone(self.tree.acl(found.id)))
     }
 
-    /// The stat of a znode, if it exists. A path that is none leads nowhere.
+    /// Returns the stat of a znode, or `None` if it does not exist or the path is malformed.
     pub fn stat(&self, path: &str) -> Option<Stat> {
         let found = self.tree.find(path)?;
         Some(self.tree.nodes().stat(found.id))
@@ -88,7 +88,7 @@ impl State {
         self.names_after(path, "")
     }
 
-    /// Those of them that come after `name`.
+    /// Returns the names of a znode's children that sort after `name`.
     pub fn names_after(&self, path: &str, name: &str) -> impl Iterator<Item = &str> + use<'_> {
         let children = self
             .tree
@@ -100,8 +100,8 @@ impl State {
             .map(|child| self.tree.nodes().name(child))
     }
 
-    /// The incarnation of a server's data, if that server was ever admitted. One that comes with
-    /// another has lost what it had acknowledged.
+    /// Returns the incarnation of a server's data, if that server was ever admitted. A server that returns with a
+    /// different incarnation has lost entries that it had acknowledged.
     pub fn incarnation_of(&self, server: u64) -> Option<u64> {
         self.incarnations.get(&server).copied()
     }
@@ -116,8 +116,8 @@ impl State {
         self.kv.as_deref()
     }
 
-    /// For a new history that begins with this state: the store goes on from a revision past those that may have been
-    /// given out since, and all before is compacted. So no revision names two things, and whoever watches reads anew.
+    /// Starts a new key-value history from this state. The store continues from a revision beyond any that may have
+    /// been issued since, and all earlier revisions are compacted. No revision is reused, and watchers must read again.
     pub fn renew_kv(&mut self, revision: i64, secret: crate::kv::Secret) {
         if let Some(kv) = &mut self.kv {
             kv.renew_history(revision, secret);
@@ -153,7 +153,7 @@ impl State {
         self.tree.unsorted_ephemerals_of(session)
     }
 
-    /// How many ephemerals a session has.
+    /// Returns the number of a session's ephemerals.
     pub fn ephemeral_count_of(&self, session: SessionId) -> usize {
         self.tree.ephemeral_count_of(session)
     }
@@ -178,36 +178,35 @@ impl State {
             .wrapping_add(self.kv().map_or(0, Store::digest))
     }
 
-    /// As ZooKeeper counts, with the root twice: 5 at birth.
+    /// Returns the number of znodes as ZooKeeper counts them, with the root twice. The initial state has 5.
     pub fn node_count(&self) -> u64 {
         self.tree.totals().znodes
     }
 
-    /// Whether no client has written anything: nothing is lost with this state.
+    /// Returns true if the state has no sessions or client data, so that discarding it loses nothing.
     pub fn is_unused(&self) -> bool {
         self.session_count() == 0
             && self.node_count() == Self::new().node_count()
             && self.kv().is_none_or(Store::is_unused)
     }
 
-    /// Whether a znode was created, its data set, or the key-value store written to after that write. Looks at all znodes.
+    /// Returns true if a znode was created or set, or the key-value store was written, after `zxid`. Scans all znodes.
     pub fn was_written_after(&self, zxid: Zxid) -> bool {
         self.stats().any(|stat| stat.mzxid > zxid)
             || self.kv().is_some_and(|kv| kv.written_at() > zxid)
     }
 
-    /// Whether a znode was created by that write or an earlier one. Those that were there at birth do not
-    /// count.
+    /// Returns true if a znode was created at or before `zxid`. The initial system znodes do not count.
     pub fn has_znodes_up_to(&self, zxid: Zxid) -> bool {
         self.creates().any(|created| created <= zxid)
     }
 
-    /// The last write before that one that has created a znode which is still there.
+    /// Returns the latest zxid before `zxid` that created a znode that still exists.
     pub fn last_create_before(&self, zxid: Zxid) -> Option<Zxid> {
         self.creates().filter(|created| *created < zxid).max()
     }
 
-    /// The last write that a znode names, or that a client has made to the key-value store.
+    /// Returns the latest zxid in any znode's stat or of a client's write to the key-value store.
     pub fn newest_write(&self) -> Zxid {
         let newest = self
             .stats()
@@ -218,13 +217,13 @@ impl State {
             .unwrap_or(Zxid::ZERO)
     }
 
-    /// The writes that have created the znodes.
+    /// Returns the creation zxids of all znodes except the initial ones.
     fn creates(&self) -> impl Iterator<Item = Zxid> {
         let created = self.stats().map(|stat| stat.czxid);
         created.filter(|created| *created > Zxid::ZERO)
     }
 
-    /// The stats of all znodes that clients write: `/zookeeper/config` is the server's.
+    /// Returns the stats of all znodes except `/zookeeper/config`, which only the server writes.
     fn stats(&self) -> impl Iterator<Item = Stat> {
         let nodes = self.tree.nodes();
         let [root, configuration] =
@@ -247,20 +246,20 @@ impl State {
         self.tree.totals().bytes
     }
 
-    /// How often a soft quota was found exceeded since this state was made or loaded. Replicas may
-    /// differ in it.
+    /// Returns how often a soft quota was exceeded since this state was created or loaded. The count may differ between
+    /// replicas.
     pub fn soft_quota_exceeded_count(&self) -> u64 {
         self.tree.quotas().soft_exceeded
     }
 
-    /// An immutable view of the state as it is now. It costs a reference count per page, and the
-    /// state may change while it is in use.
+    /// Returns an immutable view of the current state. It costs one reference count per page, and the state may change
+    /// while the view is in use.
     pub fn view(&self) -> StateView {
         StateView::new(self)
     }
 }
 
-/// A handful at most: computed anew each time.
+/// Recomputed on every call, because there are only a few servers.
 pub(crate) fn digest_of_incarnations(incarnations: &BTreeMap<u64, u64>) -> u64 {
     incarnations
         .iter()

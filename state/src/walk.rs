@@ -1,4 +1,4 @@
-//! Looking at all of a state, for those who store it in a form of their own.
+//! Traversal of a whole state, for exporting it to other formats.
 
 use quorate_protocol::{Acl, Stat, Zxid};
 
@@ -10,12 +10,12 @@ use crate::tree::nodes::NodeId;
 use crate::tree::znode::Znode;
 
 impl StateView {
-    /// Shows every znode with its path: parents before children, siblings in the order of their
-    /// creation, the root first. It ends with the first error.
+    /// Visits every znode with its path, starting at the root: parents before children, and
+    /// siblings in creation order. Stops at the first error.
     ///
     /// # Errors
     ///
-    /// Those of `visit`.
+    /// The first error that `visit` returns.
     pub fn for_each_znode<E>(
         &self,
         mut visit: impl FnMut(&str, &StoredZnode<'_>) -> Result<(), E>,
@@ -37,12 +37,12 @@ impl StateView {
         Ok(())
     }
 
-    /// Shows the znode at `top` and all below it, with what clients read of each: parents before
-    /// children, siblings in the order of their names. Nothing, if there is no such znode.
+    /// Visits the znode at `top` and its descendants, each with its stat: parents before children,
+    /// and siblings in name order. Visits nothing if `top` does not exist.
     ///
     /// # Errors
     ///
-    /// Those of `visit`.
+    /// The first error that `visit` returns.
     pub fn for_each_znode_below<E>(
         &self,
         top: &str,
@@ -54,7 +54,7 @@ impl StateView {
         };
         let parent = top.rsplit_once('/').map_or("", |(parent, _)| parent);
         let mut path = parent.to_owned();
-        // Those to come, the next one last, each with the length of its parent's path.
+        // A stack of the znodes still to visit, each with the length of its parent's path.
         let mut waiting = vec![(id, path.len())];
         while let Some((id, parent_len)) = waiting.pop() {
             path.truncate(parent_len);
@@ -104,7 +104,7 @@ impl StateView {
         }
     }
 
-    /// How many znodes there are.
+    /// Returns the number of znodes.
     pub fn znode_count(&self) -> u64 {
         // The root counts twice.
         self.counted_znodes() - 1
@@ -115,7 +115,7 @@ impl StateView {
         self.nodes().acls.get(id)
     }
 
-    /// All ACLs that znodes have, and perhaps a few more.
+    /// Returns all ACLs in use, and possibly a few unused ones.
     pub fn acls(&self) -> impl Iterator<Item = (AclId, &[Acl])> {
         self.nodes().acls.iter()
     }

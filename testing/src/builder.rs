@@ -13,22 +13,22 @@ use crate::runtime::RuntimeThread;
 use crate::server::Server;
 use crate::{Ensemble, Error};
 
-/// More voters than this are of no use.
+/// More voters than this bring no benefit.
 pub(crate) const SERVERS_MAX: usize = 9;
-/// Short, so that what is counted in ticks happens while a test waits for it.
+/// A short tick, so that tick-based timeouts do not slow tests down.
 const TICK: Duration = Duration::from_millis(100);
-/// The ticks that a server serves on without word of a majority. An election takes about half a
-/// second, and a few times that where votes are split or the machine is busy: the remaining servers
-/// must not take that for more.
+/// How many ticks a server keeps serving without contact with a quorum. An election takes about
+/// half a second, and several times that with split votes or on a busy machine. The remaining
+/// servers must not mistake it for quorum loss.
 const SYNC_LIMIT_TICKS: u32 = 20;
-/// Any timeout that a service asks for is granted.
+/// High enough to grant any timeout that a client under test requests.
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(300);
-/// Far longer than anything takes, also on a busy machine.
+/// The default timeout, far longer than any operation takes, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The log is made in full when a server first starts, and a test writes little.
+/// Segments are small, because they are preallocated at first startup and tests write little.
 const LOG_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// The settings that each server gets from its ensemble.
+/// The keys that the ensemble manages and that tests cannot set.
 const OWN_KEYS: [&str; 9] = [
     "dataDir",
     "dataLogDir",
@@ -146,7 +146,8 @@ impl Builder {
             .map_err(Error::Folder)?;
         let runtime = RuntimeThread::start("quorate-testing".to_owned(), pending());
         let runtime = runtime.map_err(Error::Thread)?;
-        // For peers, for elections, which is only ever written down, and for clients.
+        // Each server gets a peer port, an election port (configured but never used) and a client
+        // port.
         let reserve = || Port::reserve().map_err(Error::Port);
         let ports = (0..self.servers).map(|_| Ok([reserve()?, reserve()?, reserve()?]));
         let ports: Vec<[Port; 3]> = ports.collect::<Result<_, Error>>()?;
@@ -210,7 +211,7 @@ impl Builder {
             Override { key, value, name }
         });
         let (config, warnings) = FullConfig::load(None, &overrides.collect::<Vec<_>>())?;
-        // A test that sets nothing by mistake tests nothing.
+        // Reject unknown keys, because a misspelled setting would silently invalidate the test.
         for warning in warnings {
             if matches!(warning.note, Note::UnknownKey | Note::MisspeltKey { .. }) {
                 let key = warning.place.to_string();

@@ -1,4 +1,4 @@
-//! An ensemble: all its servers together.
+//! An in-process ensemble, and the operations that involve all of its servers.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -16,7 +16,7 @@ use crate::host::Host;
 use crate::runtime::RuntimeThread;
 use crate::server::Server;
 
-/// The pause before another attempt at the leader.
+/// The delay before retrying an operation on the leader.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// An in-process ensemble, with a fault-injecting proxy in front of each server.
@@ -24,9 +24,9 @@ const RETRY: Duration = Duration::from_millis(10);
 /// Dropping it stops every server and deletes their files.
 #[derive(Debug)]
 pub struct Ensemble {
-    /// Dropped first: nothing is started any more, and no client is served.
+    /// Dropped first, so that no more servers start and no clients are served.
     pub(crate) _runtime: RuntimeThread,
-    /// By id, from 1.
+    /// Ordered by id, starting at 1.
     pub(crate) servers: Vec<Server>,
     pub(crate) state: EnsembleState,
     /// Removed last.
@@ -48,7 +48,7 @@ impl Ensemble {
         Builder::default()
     }
 
-    /// Starts all at once: they need each other.
+    /// Starts all servers concurrently, because they need each other to form a quorum.
     pub(crate) async fn start_all(&self) -> Result<(), Error> {
         let launches: Vec<_> = self.servers.iter().map(Server::launch).collect();
         let first = Arc::clone(&self.servers[0].host);
@@ -56,7 +56,8 @@ impl Ensemble {
         let ids: Vec<u64> = self.servers.iter().map(Server::id).collect();
         let started = async move {
             try_join_all(launches).await?;
-            // Those that tried before found too few, and would wait for a timeout to try again.
+            // Earlier elections found no quorum, and the servers would wait for a timeout before
+            // retrying.
             first.stand_for_election();
             try_join_all(ids.into_iter().map(|id| state.ready(id))).await?;
             Ok(())
@@ -141,7 +142,7 @@ impl Ensemble {
                 if let Some(zxid) = expired {
                     break (leader, zxid);
                 }
-                // A new leader needs a round trip before it can do so.
+                // A new leader needs a round trip before it can expire sessions.
                 tokio::time::sleep(RETRY).await;
             };
             let others = state.reached_from(leader);
@@ -176,7 +177,7 @@ impl Ensemble {
         what: String,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        // Any server's will do: there is one runtime.
+        // All servers' proxies share one runtime, so any handle works.
         self.servers[0].proxy.runtime.run(what, work).await
     }
 }

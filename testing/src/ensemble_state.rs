@@ -12,13 +12,13 @@ use crate::Error;
 /// The state of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
-    /// Where its client port is; `None` while it is down.
+    /// The address of the client port; `None` while the server is down.
     pub(crate) client_address: Option<SocketAddr>,
-    /// It was told to stand still.
+    /// The server has been paused by the test.
     pub(crate) frozen: bool,
-    /// It has caught up since it was started, and has its vote.
+    /// The server has caught up since startup and is a voter.
     pub(crate) ready: bool,
-    /// The term in which it leads.
+    /// The term in which the server is the leader, if any.
     pub(crate) leads: Option<u64>,
 }
 
@@ -27,7 +27,7 @@ impl Status {
         self.client_address.is_some()
     }
 
-    /// Whether the others can reach it.
+    /// Returns true if the server can respond to its peers.
     fn takes_part(&self) -> bool {
         self.is_up() && !self.frozen
     }
@@ -72,17 +72,17 @@ impl EnsembleState {
         self.statuses.borrow()[&server]
     }
 
-    /// The server that leads a majority.
+    /// Returns the leader, if it can reach a majority.
     pub(crate) fn leader(&self) -> Option<u64> {
         self.leader_of(&self.statuses.borrow())
     }
 
-    /// Whether `server` is up, and can reach so many that they could serve.
+    /// Returns true if `server` is up and can reach a majority.
     pub(crate) fn has_majority(&self, server: u64) -> bool {
         self.majority_of(&self.statuses.borrow(), server)
     }
 
-    /// The servers that are up and that `server` reaches, itself left out.
+    /// Returns the responsive peers that `server` can reach, excluding itself.
     pub(crate) fn reached_from(&self, server: u64) -> Vec<u64> {
         let statuses = self.statuses.borrow();
         let reached = self.reached(&statuses, server);
@@ -105,7 +105,7 @@ impl EnsembleState {
             && self.reached(statuses, server).count() > statuses.len() / 2
     }
 
-    /// One that was cut off may believe for a while that it still leads: the highest term counts.
+    /// A partitioned leader may consider itself the leader for a while, so the highest term wins.
     fn leader_of(&self, statuses: &BTreeMap<u64, Status>) -> Option<u64> {
         let leaders = statuses
             .iter()
@@ -114,14 +114,14 @@ impl EnsembleState {
         leaders.max().map(|(_, server)| server)
     }
 
-    /// Resolves to what is found in the state of the servers, as soon as there is something. Cancel safe.
+    /// Waits until `look` returns a value for the servers' statuses. Cancel safe.
     async fn until<T>(&self, look: impl Fn(&BTreeMap<u64, Status>) -> Option<T>) -> T {
         let mut statuses = self.statuses.subscribe();
         loop {
             let found = look(&statuses.borrow_and_update());
             match found {
                 Some(found) => return found,
-                // The sender is ours.
+                // This cannot fail, because `self` owns the sender.
                 None => drop(statuses.changed().await),
             }
         }
@@ -132,7 +132,7 @@ impl EnsembleState {
         self.until(|statuses| self.leader_of(statuses)).await
     }
 
-    /// Resolves when another server leads than `leader`, or none. Cancel safe.
+    /// Resolves when `leader` is no longer the leader. Cancel safe.
     pub(crate) async fn led_otherwise(&self, leader: u64) {
         self.until(|statuses| (self.leader_of(statuses) != Some(leader)).then_some(()))
             .await;
@@ -142,7 +142,7 @@ impl EnsembleState {
     ///
     /// # Errors
     ///
-    /// [`Error::Ended`]: it went down.
+    /// [`Error::Ended`] if the server goes down.
     pub(crate) async fn ready(&self, server: u64) -> Result<(), Error> {
         self.until(|statuses| match statuses[&server] {
             status if status.ready => Some(Ok(())),

@@ -1,8 +1,8 @@
-//! One server, on a thread and a runtime of its own.
+//! Runs one server on its own thread and runtime.
 //!
-//! To kill it is to drop that runtime: every task of the server is gone where it stood, its sockets
-//! are closed, nothing is handed over or written any more. What the operating system was given stays,
-//! as after a `SIGKILL`.
+//! Killing the server drops that runtime: its tasks are aborted, its sockets are closed, and it
+//! neither transfers leadership nor writes anything more. Data already passed to the operating
+//! system survives, as after a `SIGKILL`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::Error;
 use crate::ensemble_state::{EnsembleState, Status};
 use crate::runtime::RuntimeThread;
 
-/// What a running server is to do, on its own thread.
+/// An operation for a running server to execute on its own thread.
 type Order = Box<dyn for<'a> FnOnce(&'a Server) -> BoxFuture<'a, ()> + Send>;
 
 /// One server, up or down.
@@ -31,24 +31,24 @@ pub(crate) struct Host {
     id: u64,
     config: FullConfig,
     state: EnsembleState,
-    /// Set while it is frozen: dropping it lets the server go on. Dropped before the thread, which could
-    /// not end.
+    /// Set while the server is frozen; dropping it resumes the server. Dropped before the thread,
+    /// which could not exit otherwise.
     frozen: Mutex<Option<std::sync::mpsc::Sender<()>>>,
     running: Mutex<Option<Running>>,
-    /// Held while it is started or stopped.
+    /// Held while the server is being started, stopped or frozen.
     transition: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
 struct Running {
-    /// Their end has the server stop in order.
+    /// Dropping this sender makes the server shut down gracefully.
     orders: mpsc::UnboundedSender<Order>,
     thread: RuntimeThread,
 }
 
 impl Host {
     pub(crate) fn new(id: u64, mut config: FullConfig, state: EnsembleState) -> Arc<Self> {
-        // Clients come by way of the proxy.
+        // Clients connect through the proxy.
         config.config.client_address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         Arc::new(Self {
             id,
@@ -60,14 +60,14 @@ impl Host {
         })
     }
 
-    /// Starts the server; returns where its client port is.
+    /// Starts the server and returns the address of its client port.
     pub(crate) async fn start(&self) -> Result<SocketAddr, Error> {
         let _transition = self.transition.lock().await;
         let server = self.id;
         if self.state.status(server).is_up() {
             return Err(Error::Running { server });
         }
-        // It may have ended by itself.
+        // The previous run may have exited on its own.
         drop(self.running.lock().take());
         let (orders, taken) = mpsc::unbounded_channel();
         let (started, has_started) = oneshot::channel();
@@ -81,8 +81,8 @@ impl Host {
         Ok(address)
     }
 
-    /// Ends the server: in order, so that what it leads is handed over, clients are disconnected and the
-    /// log is closed, or where it stands.
+    /// Stops the server. With `in_order`, it shuts down gracefully: it transfers leadership,
+    /// disconnects clients and closes the log. Otherwise it is killed.
     pub(crate) async fn end(&self, in_order: bool) -> Result<(), Error> {
         let _transition = self.transition.lock().await;
         self.check_up()?;
@@ -92,7 +92,7 @@ impl Host {
                 thread.stop();
             }
             drop(orders);
-            // One that stands still has learned first that it is to end.
+            // Thaw only now, so that a frozen server sees the stop request first.
             self.thaw();
             spawn_blocking(move || thread.join()).await.ok();
         }
@@ -105,7 +105,7 @@ impl Host {
         is_up.then_some(()).ok_or(Error::NotRunning { server })
     }
 
-    /// Stops the server's thread where it is: its sockets stay, and nobody reads or writes them.
+    /// Pauses the server's thread. Its sockets stay open, but are neither read nor written.
     pub(crate) async fn freeze(&self) -> Result<(), Error> {
         let _transition = self.transition.lock().await;
         self.check_up()?;
@@ -118,7 +118,7 @@ impl Host {
         self.state.note(self.id, |status| status.frozen = true);
         self.order(move |_| {
             said.send(()).ok();
-            // Blocks the only thread, as is meant. Nothing is ever sent.
+            // Deliberately block the runtime's only thread until the sender is dropped.
             waits.recv().ok();
             Box::pin(ready(()))
         });
@@ -126,19 +126,19 @@ impl Host {
         has_said.await.map_err(|_| Error::Ended { server })
     }
 
-    /// Lets the server go on.
+    /// Resumes a frozen server.
     pub(crate) fn thaw(&self) {
         if self.frozen.lock().take().is_some() {
             self.state.note(self.id, |status| status.frozen = false);
         }
     }
 
-    /// Has the server stand for election, unless somebody leads.
+    /// Makes the server stand for election, unless there is a leader.
     pub(crate) fn stand_for_election(&self) {
         self.order(|server| Box::pin(server.stand_for_election()));
     }
 
-    /// Has the server, as leader, end a session. `None` if it does not lead, or is down.
+    /// Makes the server expire a session. Returns `None` if it is not the leader or is down.
     pub(crate) async fn expire(&self, session: SessionId) -> Option<Zxid> {
         self.ask(move |server| Box::pin(server.expire_session(session)))
             .await?
@@ -147,12 +147,13 @@ impl Host {
 
     /// Resolves when the server has applied `zxid`, or is down.
     pub(crate) async fn reach(&self, zxid: Zxid) {
-        // One that is being started counts once it is there.
+        // If the server is starting, wait until it is up.
         drop(self.transition.lock().await);
         self.ask(move |server| Box::pin(server.reach(zxid))).await;
     }
 
-    /// What comes of an order; `None` if the server is down. Given up when nobody waits for it any more.
+    /// Runs `work` on the server and returns its result, or `None` if the server is down. The work
+    /// is cancelled if the caller stops waiting.
     async fn ask<T: Send + 'static>(
         &self,
         work: impl for<'a> FnOnce(&'a Server) -> BoxFuture<'a, T> + Send + 'static,
@@ -169,7 +170,7 @@ impl Host {
         answered.await.ok()
     }
 
-    /// Has no effect on a server that has ended.
+    /// Queues an operation. Has no effect if the server has stopped.
     fn order(&self, order: impl for<'a> FnOnce(&'a Server) -> BoxFuture<'a, ()> + Send + 'static) {
         if let Some(running) = &*self.running.lock() {
             running.orders.send(Box::new(order)).ok();
@@ -186,8 +187,7 @@ impl Drop for MarkDown {
     }
 }
 
-/// The life of a server: keeps the state up to date and does what is ordered, until the server is to end,
-/// or has ended.
+/// Runs a server, updating its status and executing orders, until it is stopped or exits.
 async fn live(
     id: u64,
     config: FullConfig,
@@ -224,6 +224,6 @@ async fn live(
             }
         }
     }
-    // A log that does not close in order has all the same what was acknowledged.
+    // Acknowledged entries are durable even if the log does not close cleanly.
     server.shutdown().await.ok();
 }

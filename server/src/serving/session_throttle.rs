@@ -1,8 +1,8 @@
 //! Bounds how fast clients open and resume sessions: `connection_throttle_*`.
 //!
-//! A bucket of tokens, as in ZooKeeper: a burst passes, and in the long run so many a second. Whoever always comes
-//! when it is empty would never get in; so, if asked for, a share of all is turned away by chance, which grows while
-//! the bucket is empty and shrinks while it is full.
+//! A token bucket, as in ZooKeeper: it admits a burst, and then a fixed rate. A client that always arrives while the
+//! bucket is empty would starve, so a fraction of all clients can optionally be rejected at random. That fraction grows
+//! while the bucket is empty and shrinks while it is full.
 
 use parking_lot::Mutex;
 
@@ -19,7 +19,7 @@ struct Bucket {
     tokens: u64,
     filled_ms: u64,
     frozen_ms: u64,
-    /// The share that is turned away by chance, in millionths.
+    /// The probability of a random rejection, in millionths.
     drop: u32,
 }
 
@@ -36,7 +36,7 @@ impl SessionThrottle {
         }))
     }
 
-    /// Whether a client may have a session now, a new one or its own. `chance` is any number.
+    /// Returns true if a client may open or resume a session now. `chance` returns a random number.
     pub(crate) fn admits(&self, is_new: bool, now_ms: u64, chance: impl FnOnce() -> u32) -> bool {
         let Some(bucket) = &self.0 else {
             return true;
@@ -44,7 +44,7 @@ impl SessionThrottle {
         bucket.lock().admits(is_new, now_ms, chance)
     }
 
-    /// The share of clients that is turned away by chance.
+    /// Returns the probability that a client is rejected at random.
     pub(crate) fn drop_probability(&self) -> f64 {
         let drop = self.0.as_ref().map_or(0, |bucket| bucket.lock().drop);
         f64::from(drop) / f64::from(MILLION)
@@ -113,14 +113,14 @@ mod tests {
         resumed_weight: 1,
     };
 
-    /// How many of a hundred get in at one moment.
+    /// Returns how many of 100 simultaneous attempts are admitted.
     fn admitted(throttle: &SessionThrottle, is_new: bool, now_ms: u64, chance: u32) -> usize {
         let all = (0..100).filter(|_| throttle.admits(is_new, now_ms, || chance));
         all.count()
     }
 
     #[test]
-    fn a_burst_passes_and_then_so_many_in_a_while() {
+    fn admits_a_burst_and_then_the_refill_rate() {
         let throttle = SessionThrottle::new(Some(RATE), 7);
         assert_eq!(admitted(&throttle, true, 7, 0), 10);
         assert_eq!(admitted(&throttle, true, 107, 0), 0, "not yet");
@@ -130,14 +130,14 @@ mod tests {
     }
 
     #[test]
-    fn without_tokens_nobody_is_turned_away() {
+    fn disabled_throttle_admits_every_client() {
         let throttle = SessionThrottle::new(None, 0);
         assert_eq!(admitted(&throttle, true, 0, 0), 100);
         assert!(throttle.drop_probability().abs() < f64::EPSILON);
     }
 
     #[test]
-    fn a_session_that_goes_on_takes_its_own_weight() {
+    fn new_and_resumed_sessions_have_separate_weights() {
         let rate = SessionRate {
             new_weight: 3,
             resumed_weight: 2,
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn while_the_bucket_is_empty_more_and_more_are_turned_away_by_chance() {
+    fn drop_probability_grows_while_the_bucket_is_empty() {
         let rate = SessionRate {
             fill_time_ms: 1_000_000,
             freeze_time_ms: Some(10),
@@ -163,7 +163,7 @@ mod tests {
         assert!((throttle.drop_probability() - 0.5).abs() < 1e-9);
         assert!(!throttle.admits(true, 22, || lucky));
         assert!((throttle.drop_probability() - 1.0).abs() < 1e-9);
-        // Full again, and the share shrinks.
+        // Once the bucket is full again, the probability decreases.
         assert!(throttle.admits(true, 3_000_000, || lucky));
         assert!((throttle.drop_probability() - 0.9).abs() < 1e-9);
         assert!(!throttle.admits(true, 3_000_001, || 899_999));

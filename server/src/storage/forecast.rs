@@ -1,19 +1,19 @@
-//! When a disk will be full, judged by what was used over the last hours.
+//! Predicts when a disk will be full, from its usage over the last few hours.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Between two samples.
+/// The time between two samples.
 const INTERVAL: Duration = Duration::from_secs(600);
-/// Six hours. The log is cut at each snapshot, so what is free goes up and down.
+/// Six hours of samples. The log is purged at each snapshot, so free space fluctuates.
 const SAMPLES_MAX: usize = 36;
-/// Two hours: before that a new server's first files look like a trend.
+/// Two hours of samples. With fewer, a new server's first files look like a trend.
 const SAMPLES_MIN: usize = 12;
-/// Whoever is told a day before has time to do something.
+/// Warn a day ahead, which gives an operator time to act.
 const HORIZON: Duration = Duration::from_secs(24 * 3600);
-/// How often to say it again.
+/// How often the warning is repeated.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 
 /// The free bytes of one disk over time.
@@ -25,8 +25,8 @@ pub(crate) struct Forecast {
 }
 
 impl Forecast {
-    /// Takes note of what is free at `now`. Returns how long that will last, if it is time to say
-    /// so.
+    /// Records the free bytes at `now`. Returns the estimated time until the disk is full, if a
+    /// warning is due.
     pub(crate) fn note(&mut self, free: u64, now: Instant) -> Option<Duration> {
         let is_within = |at: Option<Instant>, span| at.is_some_and(|at| now - at < span);
         if is_within(self.sampled, INTERVAL) {
@@ -45,8 +45,8 @@ impl Forecast {
         Some(left)
     }
 
-    /// Compares the most that was free in the older half with that in the newer one: what was used in
-    /// between, and was not given back at any time.
+    /// Estimates the time left by comparing the peak free space in the older and newer halves of
+    /// the samples. The difference is space that was used and never released.
     fn left(&self) -> Option<Duration> {
         let half = self.samples.len() / 2;
         if half * 2 < SAMPLES_MIN {
@@ -67,7 +67,7 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    /// What is said while `free` tells what is left after each interval, and after which.
+    /// Returns each warning with its interval number. `free` gives the free bytes at each interval.
     fn said(intervals: u32, free: impl Fn(u64) -> u64) -> Vec<(u32, Duration)> {
         let (mut forecast, begun) = (Forecast::default(), Instant::now());
         let said = (0..intervals).filter_map(|number| {
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_fills_up_within_a_day_is_said_in_time_and_not_all_the_time() {
+    fn filling_disk_causes_early_and_rate_limited_warnings() {
         let said = said(72, |number| 100 * GIB - number * GIB);
         let first = said[0];
         assert_eq!(first, (11, INTERVAL * 89));
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_cut_from_time_to_time_is_no_disk_that_fills_up() {
+    fn periodic_purges_and_slow_growth_cause_no_warning() {
         let sawtooth = |number| 10 * GIB - (number % 5) * GIB;
         assert_eq!(said(20 * 36, sawtooth), []);
         assert_eq!(said(72, |number| 10_000 * GIB - number * GIB), []);

@@ -1,9 +1,9 @@
-//! Marks a server that has joined an ensemble and does not have its decisions yet.
+//! Marks a server that has joined an ensemble but has not caught up yet.
 //!
-//! The first data that it receives may be old, with this server as the only voter. It must not rely
-//! on them, not even after a restart in between: it would lead alone with almost no data, and the
-//! others would follow. So a file marks it as joining, from before its first data until its log
-//! gives its data directory a seat. Until then it does not stand for election, and `membership::rules::voting` limits its vote.
+//! The first data that the server receives may be old, and list it as the only voter. It must not act on that data,
+//! even after a restart: it would become leader with almost no data, and its peers would follow. A marker file
+//! therefore exists from before the first data arrives until the log admits this data directory as a member. Until then
+//! the server does not stand for election, and `membership::rules::voting` restricts its vote.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Joining {
         self.write(&text.unwrap_or_default())
     }
 
-    /// The position of [`Joining::begin`], while the marker is set.
+    /// Returns the position passed to [`Joining::begin`], while the marker is set.
     pub(crate) fn joined_at(&self) -> Result<Option<(u64, u64)>, StorageError> {
         let text = self.read()?;
         let words = text.split_once(' ');
@@ -56,7 +56,7 @@ impl Joining {
         self.write(&index.max(self.lost_up_to()?.unwrap_or(0)).to_string())
     }
 
-    /// The index of [`Joining::set_rolled_back`], while the marker is set.
+    /// Returns the index passed to [`Joining::set_rolled_back`], while the marker is set.
     pub(crate) fn lost_up_to(&self) -> Result<Option<u64>, StorageError> {
         Ok(self.read()?.parse().ok())
     }
@@ -74,7 +74,7 @@ impl Joining {
         )
     }
 
-    /// Sets or removes the marker. It is durable when this has returned.
+    /// Sets or removes the marker. The change is durable on return.
     ///
     /// # Errors
     ///

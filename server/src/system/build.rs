@@ -1,6 +1,7 @@
-//! Which Quorate this process is: its version, and the commit that the program is made of.
+//! Build information: the version and the source commit.
 //!
-//! The program says that, once: were it compiled into this library, all would be built again after each commit.
+//! The executable registers the commit once at startup. Compiling it into this library would force a full rebuild after
+//! every commit.
 
 use std::sync::OnceLock;
 
@@ -9,18 +10,19 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The release of etcd that the etcd API is tested against, and reports as its version.
 pub const ETCD_VERSION: &str = "3.7.4";
 
-/// What the sources of a program were.
+/// The commit that the executable was built from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Commit {
-    /// The first digits of its hash, and `-dirty` if there were changes.
+    /// The abbreviated hash, followed by `-dirty` if there were uncommitted changes.
     pub name: &'static str,
-    /// `2026-12-31 23:59 UTC`
+    /// The time, in the form `2026-12-31 23:59 UTC`.
     pub time: &'static str,
 }
 
 static COMMIT: OnceLock<Commit> = OnceLock::new();
 
-/// To be called before a server starts; empty texts stand for what is not known. What was said first stays.
+/// Registers the commit; call this before starting a server. Empty strings mean unknown. Only the first call has an
+/// effect.
 pub fn is_of(commit: Commit) {
     let _ = COMMIT.set(commit);
 }
@@ -31,8 +33,8 @@ pub fn commit() -> Option<&'static str> {
     (!name.is_empty()).then_some(name)
 }
 
-/// Behind the version of ZooKeeper that clients take a server for, in the form in which they read it: letters,
-/// digits, dots and hyphens up to the comma, and then a time.
+/// Appends the build information to the advertised ZooKeeper version, in the form that clients parse: letters, digits,
+/// dots and hyphens up to the comma, and then a time.
 pub(crate) fn behind(zookeeper: &str) -> String {
     line(zookeeper, COMMIT.get())
 }
@@ -40,7 +42,7 @@ pub(crate) fn behind(zookeeper: &str) -> String {
 fn line(zookeeper: &str, commit: Option<&Commit>) -> String {
     let Commit { name, time } = commit.copied().unwrap_or_default();
     let hyphen = if name.is_empty() { "" } else { "-" };
-    // Parsers want one.
+    // Clients' parsers require a time.
     let time = if time.is_empty() {
         "1970-01-01 00:00 UTC"
     } else {
@@ -54,7 +56,7 @@ mod tests {
     use super::{Commit, VERSION, line};
 
     #[test]
-    fn the_commit_stands_where_zookeeper_has_its_own() {
+    fn version_line_includes_the_commit_in_zookeeper_format() {
         let commit = Commit {
             name: "0123456789-dirty",
             time: "2026-12-22 06:09 UTC",
@@ -62,7 +64,7 @@ mod tests {
         let expected =
             format!("3.9.5-quorate-{VERSION}-0123456789-dirty, built on 2026-12-22 06:09 UTC");
         assert_eq!(line("3.9.5", Some(&commit)), expected);
-        // ZooKeeper's form also where nothing is known.
+        // The format matches ZooKeeper's even if the commit is unknown.
         let expected = format!("3.9.5-quorate-{VERSION}, built on 1970-01-01 00:00 UTC");
         assert_eq!(line("3.9.5", None), expected);
     }

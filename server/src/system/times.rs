@@ -1,29 +1,29 @@
-//! Times in buckets: the histograms of this server, and what its quantiles are computed from.
+//! Latency histograms, and the quantiles computed from them.
 //!
-//! [`Times`] are plain numbers, to count in on the side and to read; [`SharedTimes`] are counted in by
-//! everybody, without a lock.
+//! [`Times`] holds plain counters, for local accumulation and for reading. [`SharedTimes`] is
+//! updated by many threads without a lock.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::summary::Summary;
 
-/// Where the buckets end, in microseconds. A request takes tens of them here, an election a second, and
-/// what takes longer than a minute is an outage.
+/// The inclusive upper bounds of the buckets, in microseconds. A request takes tens of
+/// microseconds, an election a second, and anything longer than a minute is an outage.
 pub(crate) const BOUNDS_US: [u64; 21] = [
     10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000,
     500_000, 1_000_000, 2_000_000, 5_000_000, 10_000_000, 20_000_000, 60_000_000,
 ];
 
-/// How many times fell into each bucket; the last one is for those beyond all bounds.
+/// The number of samples in each bucket. The last bucket counts samples above all bounds.
 pub(crate) type Buckets = [u64; BOUNDS_US.len() + 1];
 
-/// Times in microseconds.
+/// A histogram of durations in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
     pub summary: Summary,
     pub(crate) buckets: Buckets,
-    /// A bit for each bucket that holds any: most hold none, and need not be looked at.
+    /// One bit for each non-empty bucket, so that the many empty ones can be skipped.
     filled: u32,
 }
 
@@ -35,7 +35,7 @@ impl Times {
         self.filled |= 1 << bucket;
     }
 
-    /// Both together.
+    /// Merges two histograms.
     pub(crate) fn with(mut self, other: Self) -> Self {
         self.summary = self.summary.with(other.summary);
         for (number, more) in self.buckets.iter_mut().zip(other.buckets) {
@@ -45,22 +45,23 @@ impl Times {
         self
     }
 
-    /// The time in microseconds that this share of some of them stays below, given the buckets of those.
-    /// `None` without any.
+    /// Returns the `share` quantile, in microseconds, of the subset of samples counted in `of`.
+    /// Returns `None` if the subset is empty.
     pub(crate) fn quantile_us(&self, of: &Buckets, share: f64) -> Option<f64> {
         let (min, max) = (self.summary.min(), self.summary.max());
         quantile_us(of, share).map(|us| us.clamp(as_f64(min), as_f64(max)))
     }
 }
 
-/// Nearly without a branch that depends on the time: no processor could foretell it.
+/// Finds the bucket with almost no data-dependent branches, which the processor could not predict.
 fn bucket_of(us: u64) -> usize {
     let bits = (u64::BITS - us.leading_zeros()) as usize;
     let first = FIRST_OF_BITS[bits];
     first + usize::from(BOUNDS_US.get(first).is_some_and(|bound| *bound < us))
 }
 
-/// The bucket of the smallest number with so many bits: twice that is beyond the next bound at most.
+/// For each bit length, the bucket of the smallest number of that length. Doubling a number crosses
+/// at most one bound.
 const FIRST_OF_BITS: [usize; 65] = {
     let mut first = [0; 65];
     let mut bits = 1;
@@ -76,7 +77,7 @@ const FIRST_OF_BITS: [usize; 65] = {
     first
 };
 
-/// As far as the buckets tell: evenly spread within one.
+/// Estimates a quantile, assuming that samples are evenly distributed within a bucket.
 fn quantile_us(buckets: &Buckets, share: f64) -> Option<f64> {
     let count: u64 = buckets.iter().sum();
     if count == 0 {
@@ -99,7 +100,7 @@ pub(crate) fn as_f64(number: u64) -> f64 {
     number as f64
 }
 
-/// The numbers of the bits that are set.
+/// Returns the positions of the set bits.
 pub(crate) fn bits(mut set: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let lowest = set.trailing_zeros() as usize;
@@ -109,7 +110,7 @@ pub(crate) fn bits(mut set: u64) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Times that many threads count in.
+/// A histogram that many threads update concurrently.
 #[derive(Debug)]
 pub struct SharedTimes {
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
@@ -140,7 +141,7 @@ impl SharedTimes {
         self.record(u64::try_from(span.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// Adds what was counted on the side.
+    /// Adds locally accumulated samples.
     pub fn add(&self, times: &Times) {
         if times.summary.count == 0 {
             return;
@@ -152,7 +153,8 @@ impl SharedTimes {
         self.include(times.summary.min(), times.summary.max());
     }
 
-    /// Looks first: a new extreme is rare, and a look disturbs no other processor.
+    /// Updates the minimum and maximum. Loads first, because a new extreme is rare and a load does
+    /// not invalidate other processors' caches.
     fn include(&self, min_us: u64, max_us: u64) {
         if min_us < self.min_us.load(Relaxed) {
             self.min_us.fetch_min(min_us, Relaxed);
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_on_a_bound_belongs_below_it() {
+    fn bucket_upper_bounds_are_inclusive() {
         let counted = times(&[0, 10, 11, 60_000_000, 60_000_001]);
         assert_eq!(counted.buckets[..2], [2, 1]);
         assert_eq!(counted.buckets[BOUNDS_US.len() - 1..], [1, 1]);
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_on_the_side_and_at_once_adds_up() {
+    fn batched_and_direct_samples_add_up() {
         let shared = SharedTimes::default();
         shared.add(&times(&[30, 700]));
         shared.add(&Times::default());
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_lies_in_the_bucket_of_the_time_it_stands_for() {
+    fn quantile_estimate_lies_in_the_bucket_of_the_exact_value() {
         assert_eq!(quantile_us(&Times::default().buckets, 0.5), None);
         let all: Vec<u64> = (1..=1000).map(|ms| ms * 1000).collect();
         let buckets = times(&all).buckets;

@@ -1,8 +1,8 @@
-//! The stored form of the commands that fill a log: a client's write of one znode.
+//! A fast codec for the most common commands: client writes to a single znode.
 //!
-//! To the byte it is what `rmp_serde` makes of them, without its way through names of variants and a
-//! visitor for each field: on a busy server that takes nearly as long as applying them. All other commands,
-//! and bytes that were not written like this, are left to `rmp_serde`.
+//! The bytes are identical to those of `rmp_serde`, but this codec avoids its variant name lookups and per-field
+//! visitors, which on a busy server cost nearly as much as applying the commands. All other commands and encodings fall
+//! back to `rmp_serde`.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const NIL: u8 = 0xc0;
 type Out = Vec<u8>;
 type Written = Result<(), ValueWriteError>;
 
-/// Whether it is one of these, and `out` now has it.
+/// Appends the command to `out` and returns true, or returns false if it has no fast path.
 pub(super) fn encode(
     out: &mut Out,
     origin: &Origin,
@@ -104,7 +104,7 @@ fn write_rules(out: &mut Out, rules: &Rules) -> Written {
     })
 }
 
-/// What follows is its value.
+/// Writes an enum variant's name. The caller writes its value next.
 fn write_variant(out: &mut Out, name: &str) -> Written {
     write_map_len(out, 1)?;
     write_str(out, name)
@@ -142,16 +142,16 @@ fn write_optional<T: ?Sized>(
 }
 
 fn write_list<T>(out: &mut Out, values: &[T], write: impl Fn(&mut Out, &T) -> Written) -> Written {
-    // A frame bounds them.
+    // The frame size limit keeps the length within `u32`.
     write_array_len(out, u32::try_from(values.len()).unwrap_or(u32::MAX))?;
     values.iter().try_for_each(|value| write(out, value))
 }
 
-/// The identities of the last command, which the next one mostly has as well, and their stored form.
+/// The previous command's identities and their stored form. The next command usually has the same ones.
 pub(super) type LastIdentities = Option<(Vec<u8>, Arc<[Id]>)>;
 
-/// `None`: it is for `rmp_serde` to say what it is, or what is wrong with it. `stored` is a part of `whole`, whose
-/// memory the data share.
+/// Returns `None` if `rmp_serde` must decode the command or report the error. `stored` is a slice of `whole`, whose
+/// memory the decoded data shares.
 pub(super) fn decode(
     whole: &Bytes,
     stored: &[u8],
@@ -260,7 +260,7 @@ fn read_data(whole: &Bytes, stored: &mut &[u8]) -> Option<Option<Bytes>> {
 }
 
 fn read_identities(stored: &mut &[u8], last: &mut LastIdentities) -> Option<Arc<[Id]>> {
-    // A list says where it ends, so what begins with the same bytes is the same.
+    // An encoded list is self-delimiting, so a matching prefix is the same list.
     if let Some((form, identities)) = last
         && let Some(rest) = stored.strip_prefix(&form[..])
     {

@@ -1,4 +1,4 @@
-//! ACLs: permission checks, and one copy of each list however many znodes have it.
+//! ACL permission checks, and interning, which stores each distinct ACL once.
 
 use std::sync::Arc;
 
@@ -10,30 +10,30 @@ use crate::digest::{Fact, Fingerprint};
 use crate::error::OpError;
 use crate::pages::{Indexes, Pages};
 
-/// Whether an ACL gives somebody with `identities` one of the permissions `wanted`. An empty ACL
-/// allows everyone, and a superuser may do everything.
+/// Returns true if an ACL grants `identities` any of the permissions `wanted`. An empty ACL allows everyone, and a
+/// superuser may do everything.
 pub fn permits(acl: &[Acl], wanted: Perms, identities: &[Id]) -> bool {
     acl.is_empty()
         || acl.iter().any(|entry| entry.grants(wanted, identities))
         || identities.iter().any(Id::is_superuser)
 }
 
-/// The number of an ACL on this server. Other servers number theirs otherwise.
+/// The id of an interned ACL. Ids are local to a server and differ between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AclId(pub(crate) u32);
 
 impl AclId {
-    /// Different for each ACL of a state.
+    /// Returns a number that is unique among the ACLs of a state.
     pub fn number(self) -> u32 {
         self.0
     }
 
-    /// Everything for everyone: what nearly every znode has.
+    /// All permissions for everyone: the ACL of nearly every znode.
     pub(crate) const OPEN: Self = Self(0);
-    /// Reading for everyone: what `/zookeeper/config` has.
+    /// Read permission for everyone: the ACL of `/zookeeper/config`.
     pub(crate) const READ_ONLY: Self = Self(1);
 
-    /// These two are never dropped, so their users are not counted.
+    /// The two built-in ACLs are never dropped, so they have no reference count.
     fn is_counted(self) -> bool {
         self.0 > Self::READ_ONLY.0
     }
@@ -47,15 +47,15 @@ pub(crate) struct KnownAcl {
     has_inherited: bool,
 }
 
-/// The lists, which is all a view needs.
+/// The interned ACLs, without the bookkeeping that a view does not need.
 #[derive(Clone, Debug)]
 pub(crate) struct Acls(pub(super) Pages<KnownAcl>);
 
-/// How often each is used, and which number it has.
+/// The reference count and id of each interned ACL.
 #[derive(Debug)]
 pub(crate) struct AclUses {
     indexes: Indexes,
-    /// How many records name the ACL.
+    /// How many records refer to each ACL.
     counts: Vec<u32>,
     numbers: HashTable<AclId>,
     /// The sum of [`bytes_of`] all lists.
@@ -65,7 +65,8 @@ pub(crate) struct AclUses {
 }
 
 impl Acls {
-    /// The first ID of a list, which stands for its place in memory. Empty for a free number, and `None` beyond the last one.
+    /// Returns the bytes of a list's first ID, whose address represents the list's location in memory. Empty for a free
+    /// number, and `None` beyond the last one.
     pub(crate) fn first_id(&self, number: u32) -> Option<&[u8]> {
         let first = self.0.try_get(number)?.entries.first();
         Some(first.map_or(&[], |entry| entry.id().id.as_bytes()))
@@ -90,12 +91,12 @@ impl Acls {
         self.0.get(id.0).has_inherited
     }
 
-    /// All that are known.
+    /// Returns all interned ACLs.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (AclId, &[Acl])> {
         (0..)
             .map(AclId)
             .zip(self.0.iter())
-            // A number that is free has no hash.
+            // A free slot has a zero fingerprint.
             .filter(|(_, known)| known.fingerprint != 0)
             .map(|(id, known)| (id, &*known.entries))
     }
@@ -122,7 +123,7 @@ impl AclUses {
         self.bytes as u64
     }
 
-    /// The number of a list, a new one if need be. It lasts as long as a record uses it.
+    /// Interns a list and returns its id, which stays valid as long as a record uses it.
     pub(crate) fn number(&mut self, acls: &mut Acls, entries: Vec<Acl>) -> AclId {
         let fingerprint = fingerprint(&entries);
         let known = self
@@ -150,19 +151,19 @@ impl AclUses {
         id
     }
 
-    /// A record names the ACL.
+    /// Increments the ACL's reference count.
     pub(crate) fn keep(&mut self, id: AclId) {
         if id.is_counted() {
             self.counts[id.0 as usize] += 1;
         }
     }
 
-    /// How many records name the ACL; 0 for those that are never dropped.
+    /// Returns how many records refer to the ACL; 0 for the built-in ACLs.
     pub(crate) fn count(&self, id: AclId) -> u32 {
         self.counts.get(id.0 as usize).copied().unwrap_or(0)
     }
 
-    /// A record that named the ACL is gone.
+    /// Decrements the ACL's reference count, and drops the ACL at zero.
     pub(crate) fn release(&mut self, acls: &mut Acls, id: AclId) {
         if !id.is_counted() {
             return;
@@ -187,7 +188,7 @@ impl AclUses {
 }
 
 fn bytes_of(entries: &[Acl]) -> usize {
-    /// Its slot, reference counts and entry in the table.
+    /// The overhead of a list: its slot, reference counts and table entry.
     const LIST_BYTES: usize = 64;
     let allocated = |text: &str| text.len().next_multiple_of(16);
     let texts = entries.iter().map(Acl::id);
@@ -195,8 +196,8 @@ fn bytes_of(entries: &[Acl]) -> usize {
     LIST_BYTES + size_of_val(entries) + texts.sum::<usize>()
 }
 
-/// The ACL that a client asked for, as the znode will have it; `None` is the open ACL, without a
-/// copy.
+/// Resolves a requested ACL to the one that the znode will have. `None` stands for the open ACL, which avoids an
+/// allocation.
 pub(crate) fn resolve(
     entries: &[AclEntry],
     identities: &[Id],
@@ -210,15 +211,15 @@ pub(crate) fn resolve(
         return Ok(None);
     }
     match Acl::resolve(entries, identities) {
-        // A scheme that cannot be proved is unknown, as in ZooKeeper without its provider.
+        // A disabled scheme is invalid, as it is in ZooKeeper without the scheme's provider.
         Ok(acl) if names_unproven(&acl, identities, rules) => Err(OpError::InvalidAcl),
         Ok(acl) => Ok(Some(acl)),
         Err(_) => Err(OpError::InvalidAcl),
     }
 }
 
-/// Whether an entry is of a scheme that nobody can prove to belong to, and stands for no identity of the
-/// client's own.
+/// Returns true if an entry uses a disabled authentication scheme. A SASL entry for one of the client's own identities
+/// is exempt.
 fn names_unproven(acl: &[Acl], identities: &[Id], rules: Rules) -> bool {
     acl.iter().any(|entry| match entry.grantee() {
         ("x509", _) => !rules.x509_enabled,
@@ -227,7 +228,7 @@ fn names_unproven(acl: &[Acl], identities: &[Id], rules: Rules) -> bool {
     })
 }
 
-/// The ACL for readers that may not administrate: a digest's hash is hidden.
+/// Returns the ACL with digest hashes masked, for readers without the admin permission.
 pub(crate) fn masked(acl: &[Acl]) -> Vec<AclEntry> {
     acl.iter()
         .map(|entry| {
@@ -267,7 +268,7 @@ mod tests {
     use crate::error::OpError;
 
     #[test]
-    fn a_certificate_is_a_valid_id_only_where_one_can_be_shown() {
+    fn x509_entries_require_x509_to_be_enabled() {
         let entries = [AclEntry::new(Perms::ALL, "x509", "CN=a")];
         let with = |x509_enabled| Rules {
             x509_enabled,
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sasl_user_is_a_valid_id_where_sasl_is_served_and_for_the_scheme_auth() {
+    fn sasl_entries_require_sasl_to_be_enabled_or_the_auth_scheme() {
         let named = [AclEntry::new(Perms::ALL, "sasl", "bob")];
         let with = |sasl_enabled| Rules {
             sasl_enabled,
@@ -290,7 +291,7 @@ mod tests {
         };
         assert_eq!(resolve(&named, &[], with(false)), Err(OpError::InvalidAcl));
         assert!(resolve(&named, &[], with(true)).is_ok());
-        // As servers did before they knew the scheme by name.
+        // The `auth` scheme still resolves, as in releases from before `sasl` could be named in an ACL.
         let own = [AclEntry::new(Perms::ALL, "auth", "")];
         let me = [Id::new("sasl", "bob")];
         assert!(resolve(&own, &me, with(false)).is_ok());

@@ -1,7 +1,7 @@
-//! The three edits that everything is made of: insert, remove, rewrite.
+//! The three primitive edits of the tree: insert, remove and rewrite.
 //!
-//! Each keeps the index, the lists of ephemerals and candidates for reaping, the sums and the
-//! digest in step. They check no rule of the protocol: that is up to their callers.
+//! Each one updates the index, the lists of ephemerals and reaping candidates, the totals and the
+//! digest. Enforcing the protocol's rules is left to the callers.
 
 use std::mem;
 
@@ -23,7 +23,7 @@ pub(super) enum NewData<'a> {
 }
 
 impl DataTree {
-    /// Adds a znode as its parent's youngest child, by the write that its czxid names.
+    /// Adds a znode as its parent's last child. The znode's czxid becomes the parent's pzxid.
     pub(super) fn insert(&mut self, parent: Found, path: &str, znode: &Znode<'_>) -> NodeId {
         self.drop_due(parent.id);
         let before = self.change_child_list(parent.id, parent.place, |child_list| {
@@ -64,7 +64,7 @@ impl DataTree {
         self.totals.bytes -= bytes as u64;
 
         let before = self.nodes.child_list(slot.parent).copied();
-        // One command may take many of its children.
+        // Skip the update if this command has already removed another child of the parent.
         if before.is_none_or(|child_list| child_list.pzxid != zxid.0) {
             let parent_place = digest::path(parent_of(path));
             self.change_child_list(slot.parent, parent_place, |child_list| {
@@ -85,7 +85,7 @@ impl DataTree {
         }
     }
 
-    /// Changes what a znode is, all but its name and its kind, and returns its new stat.
+    /// Changes a znode's data or metadata, except its name and kind, and returns its new stat.
     pub(super) fn rewrite(
         &mut self,
         found: Found,
@@ -140,7 +140,8 @@ impl DataTree {
         stat
     }
 
-    /// Puts a znode into its place without telling its parent's counters. The parent has a child list.
+    /// Adds a znode without updating its parent's creation count or pzxid. The parent must have a
+    /// child list.
     pub(crate) fn place_znode(
         &mut self,
         parent: NodeId,
@@ -153,7 +154,8 @@ impl DataTree {
         id
     }
 
-    /// As [`Self::place_znode`], for a znode that is not looked for before [`Self::index_all`].
+    /// Like [`Self::place_znode`], but the znode cannot be looked up until [`Self::index_all`] is
+    /// called.
     pub(crate) fn place_unindexed(
         &mut self,
         parent: NodeId,
@@ -169,7 +171,7 @@ impl DataTree {
         id
     }
 
-    /// Makes all znodes known by their paths. For a tree to which they were only added.
+    /// Builds the path index. Valid only for a tree from which no znode has been removed.
     pub(crate) fn index_all(&mut self) {
         self.index = Index::of(&self.nodes, self.ids.end());
     }
@@ -183,7 +185,8 @@ impl DataTree {
         self.totals.znodes += 1;
     }
 
-    /// Gives a znode a child list, unless it has one: it is about to have children, or had some once.
+    /// Creates a child list, unless one exists, for a znode that is about to have children or once
+    /// had some.
     pub(crate) fn ensure_child_list(&mut self, id: NodeId, place: u64, created: u64, pzxid: i64) {
         if self.nodes.child_list(id).is_none() {
             self.drop_due(id);
@@ -232,8 +235,8 @@ impl DataTree {
         }
     }
 
-    /// Changes a child list's counters, and says what they were; `None` if there was no child list.
-    /// A new one begins as if there had never been a child.
+    /// Changes a child list's counters and returns their previous values, or `None` if there was no
+    /// child list. A new list starts with zeroed counters.
     pub(super) fn change_child_list(
         &mut self,
         id: NodeId,
@@ -272,7 +275,7 @@ impl DataTree {
         }
     }
 
-    /// Frees what an unlinked znode occupied.
+    /// Frees the storage of an unlinked znode.
     pub(super) fn release(&mut self, id: NodeId) {
         self.drop_child_list(id);
         let slot = self.nodes.slots.get_mut(id.0);
@@ -304,7 +307,7 @@ impl DataTree {
             let Kind::Ephemeral(owner) = Znode::decode(record).kind else {
                 unreachable!("the flags of a record say what it holds");
             };
-            // Of a session that ends the whole list is gone already.
+            // When a session ends, its whole list has already been removed.
             if let Some(ids) = self.ephemerals.get_mut(&owner) {
                 ids.remove(&id);
                 if ids.is_empty() {
@@ -354,8 +357,8 @@ impl DataTree {
         self.nodes.child_lists.get_mut(child_list).children += 1;
     }
 
-    /// Takes the znode out of the list of its parent's children, and says whether it was the first.
-    /// Its own links stay, for [`Self::relink`].
+    /// Removes the znode from its parent's child list, and returns true if it was the first child.
+    /// The znode's own links are kept for [`Self::relink`].
     fn unlink(&mut self, id: NodeId) -> bool {
         let Slot {
             parent, next, prev, ..
@@ -372,7 +375,7 @@ impl DataTree {
         if !was_first {
             self.nodes.slots.get_mut(prev.0).next = next;
         }
-        // The first one points back to the last.
+        // The first child's `prev` points to the last child.
         let successor = if next.exists() { next } else { first };
         if successor.exists() {
             self.nodes.slots.get_mut(successor.0).prev = prev;
@@ -383,7 +386,7 @@ impl DataTree {
         was_first
     }
 
-    /// Puts the znode back where it was. Every later edit has been undone already.
+    /// Restores the znode to its former position. All later edits must have been undone.
     fn relink(&mut self, id: NodeId, was_first: bool) {
         let Slot {
             parent, next, prev, ..

@@ -1,10 +1,10 @@
-//! Where the bytes of znodes live: chunks cut into slots of one size each.
+//! A slab allocator for znode records. Each chunk is divided into slots of one size.
 //!
-//! A million small records cost no allocation, no pointer and no reference count each, and a view
-//! of them all is one reference count per chunk. A record is addressed by 32 bits. Those larger than
-//! [`SMALL_MAX`] stand alone.
+//! Small records need no allocation, pointer or reference count of their own, and a view of all of them costs one
+//! reference count per chunk. A record has a 32-bit address. Records larger than [`SMALL_MAX`] are allocated
+//! individually.
 //!
-//! A chunk is released with its last record. [`Heap::pack`] empties the chunks that keep only a few.
+//! A chunk is released with its last record. [`Heap::pack`] empties sparsely used chunks.
 
 use std::hint::black_box;
 
@@ -13,20 +13,20 @@ use triomphe::Arc;
 use crate::pages::{Indexes, Pages};
 use crate::patches::Patches;
 
-/// Bytes per chunk. With its reference count it is a power of two: an allocator would round anything more up by a quarter.
+/// Bytes per chunk. Together with the reference count this is a power of two; an allocator would round anything larger
+/// up by a quarter.
 const CHUNK: usize = 32 * 1024 - size_of::<usize>();
 
-/// The source that a new chunk is copied from: to fill a buffer with zeros first would take as long
-/// again.
+/// New chunks are copied from this array. Zeroing a temporary buffer first would take twice as long.
 static EMPTY: [u8; CHUNK] = [0; CHUNK];
 
-/// About what a patch takes beside its record: its entry, its reference count and the allocator's rounding.
+/// The approximate overhead of a patch: its entry, its reference count and the allocator's rounding.
 const PATCH_BYTES: usize = 48;
 
 /// Slots begin at multiples of this.
 const UNIT: usize = 8;
 
-/// Bits of an id that say where in its chunk a record begins, in units.
+/// The number of bits in an id that hold the record's offset within its chunk, in units.
 const OFFSET_BITS: u32 = (CHUNK / UNIT).next_power_of_two().trailing_zeros();
 
 /// Marks the id of a large record; the rest is its index.
@@ -43,7 +43,7 @@ const SIZES: [usize; 63] = sizes();
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordId(u32);
 
-/// The bytes, which is all a view needs.
+/// The record bytes, without the bookkeeping that a view does not need.
 #[derive(Clone, Debug)]
 pub(crate) struct Chunks {
     chunks: Vec<Chunk>,
@@ -79,32 +79,32 @@ impl Chunk {
     }
 }
 
-/// Which slots are taken.
+/// The allocator's bookkeeping of used and free slots.
 #[derive(Debug)]
 pub(crate) struct Heap {
     uses: Vec<Use>,
-    /// By size: the chunks with room.
+    /// For each slot size, the chunks that have free slots.
     roomy: Vec<Vec<u32>>,
-    /// Chunks without bytes.
+    /// The indexes of released chunks, for reuse.
     vacant: Vec<u32>,
     large: Indexes,
-    /// The size of the slots that are taken, and of the large records.
+    /// The total size of the used slots and the large records.
     bytes: usize,
     /// The sum of all decreases of `bytes`, except those of packing.
     freed_bytes: u64,
 }
 
-/// The use of one chunk.
+/// The slot usage of one chunk.
 #[derive(Debug)]
 struct Use {
     /// Index into [`SIZES`].
     size: usize,
     taken: usize,
-    /// Slots from this one on were never taken.
+    /// Slots from this index on have never been used.
     end: usize,
-    /// Slots given back.
+    /// Released slots.
     free: Vec<u16>,
-    /// Where the chunk stands among the roomy ones of its size; `None` if it is full.
+    /// The chunk's position in the `roomy` list for its size; `None` if it is full.
     position: Option<usize>,
 }
 
@@ -117,7 +117,7 @@ impl Chunks {
         }
     }
 
-    /// The record, with whatever stands behind it in its chunk: records know their own length.
+    /// Returns the record, possibly followed by the rest of its chunk. Records encode their own length.
     #[inline]
     pub(crate) fn get(&self, id: RecordId) -> &[u8] {
         match id.place() {
@@ -168,7 +168,7 @@ impl Chunks {
 
     /// Like [`Pages::merge_patches`].
     pub(crate) fn merge_patches(&mut self, blocks_max: usize) -> bool {
-        // A clone of the chunks is also one of `large`.
+        // Cloning the chunks also clones `large`, so `large` shows whether a view exists.
         if !self.may_have_patches || self.large.is_shared() {
             return self.large.merge_patches(blocks_max);
         }
@@ -217,8 +217,8 @@ impl Heap {
         self.freed_bytes
     }
 
-    /// Moves a record from a chunk with gaps to the chunk that is being filled, and returns its new ID and its size. After
-    /// this was called for all records, at most one chunk of each size has gaps.
+    /// Moves a record from a chunk with gaps to the chunk that is being filled, and returns its new ID and its size.
+    /// After all records have been packed, at most one chunk of each size has gaps.
     pub(crate) fn pack(&mut self, chunks: &mut Chunks, id: RecordId) -> Option<(RecordId, usize)> {
         let Place::Small { chunk, offset } = id.place() else {
             return None;
@@ -234,7 +234,7 @@ impl Heap {
         Some((moved, SIZES[size]))
     }
 
-    /// Stores `head` and `data`, one behind the other.
+    /// Stores the concatenation of `head` and `data` as one record.
     pub(crate) fn store(&mut self, chunks: &mut Chunks, head: &[u8], data: &[u8]) -> RecordId {
         let len = head.len() + data.len();
         if len > SMALL_MAX {
@@ -254,7 +254,7 @@ impl Heap {
         RecordId::small(chunk, offset)
     }
 
-    /// Stores another record in place of one that is no longer needed.
+    /// Replaces a record, in place if possible, and returns the new record's ID.
     pub(crate) fn replace(
         &mut self,
         chunks: &mut Chunks,
@@ -273,7 +273,7 @@ impl Heap {
             Place::Large(index) if len > SMALL_MAX => {
                 let old_len = chunks.get(id).len();
                 self.bytes = self.bytes + len - old_len;
-                // A record of about the same size fills the same kind of gap.
+                // A record of about the same size can reuse the gap, so it does not count as freed.
                 if len.abs_diff(old_len) > old_len / 16 {
                     self.freed_bytes += old_len as u64;
                 }
@@ -287,7 +287,7 @@ impl Heap {
         }
     }
 
-    /// Loads the start of a record into the processor's cache, and the bookkeeping that [`Self::replace`] reads.
+    /// Prefetches the start of a record, and the bookkeeping that [`Self::replace`] reads, into the CPU cache.
     pub(super) fn prefetch(&self, chunks: &Chunks, id: RecordId) {
         black_box(chunks.get(id).first().copied());
         if let Place::Small { chunk, .. } = id.place() {
@@ -414,8 +414,8 @@ impl RecordId {
 
     fn small(chunk: usize, offset: usize) -> Self {
         let chunk = narrow(chunk);
-        // 2^19 chunks, 16 GB of small records. Replicas may differ in how they pack them, so this
-        // cannot be a refusal.
+        // The limit is 2^19 chunks, or 16 GB of small records. Replicas may pack records differently, so exceeding it
+        // cannot be a deterministic refusal.
         assert!(chunk < LARGE >> OFFSET_BITS, "znodes need less than 16 GB");
         Self(chunk << OFFSET_BITS | narrow(offset / UNIT))
     }
@@ -522,7 +522,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_stay_what_they_are_until_they_are_replaced_or_freed(
+        fn records_are_unchanged_until_replaced_or_freed(
             steps in prop::collection::vec(step(), 1..300)
         ) {
             let mut chunks = Chunks::new();

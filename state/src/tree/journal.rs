@@ -1,7 +1,7 @@
-//! The undo journal of a multi, which needs no copy of the tree.
+//! The undo journal, which rolls back a multi without copying the tree.
 //!
-//! While a journal is open, removed znodes and replaced records keep their memory, so undoing is
-//! putting them in again, the last edit first. Committing frees them.
+//! While a journal is open, removed znodes and replaced records keep their memory. A rollback
+//! restores them in reverse order; a commit frees them.
 
 use super::heap::RecordId;
 use super::nodes::{ChildList, NodeId};
@@ -12,11 +12,11 @@ use super::{DataTree, Quotas, Totals};
 pub(super) struct Journal {
     undo: Vec<Undo>,
     totals: Totals,
-    /// A handle, not a copy, unless the multi touches a quota.
+    /// Shared with the tree, and copied only if the multi changes a quota.
     quotas: Quotas,
 }
 
-/// The record that undoes one edit. Sums and digest are restored as a whole.
+/// The information needed to undo one edit. The totals and the digest are restored as a whole.
 #[derive(Debug)]
 pub(super) enum Undo {
     Inserted {
@@ -41,7 +41,7 @@ pub(super) enum Undo {
 }
 
 impl DataTree {
-    /// From here on, edits can be undone.
+    /// Opens the journal, so that subsequent edits can be undone.
     pub(super) fn begin(&mut self) {
         debug_assert!(self.journal.is_none(), "a multi holds no multi");
         self.journal = Some(Journal {

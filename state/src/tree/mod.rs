@@ -1,14 +1,12 @@
 //! The tree of znodes, and the rules of every write.
 //!
-//! `nodes` is the tree itself, and all a view or a read needs. The rest finds things in it, and
-//! knows what is free. [`edit`] changes it, one znode at a time; the operations of clients
-//! ([`create`], [`delete`], [`set_data`], [`set_acl`], [`multi`]) check everything first and edit
-//! then, so that a refusal leaves no trace. A multi edits as it goes, and the journal undoes the
-//! edits before a refusal.
+//! `nodes` holds the tree itself, which is all that a view or a read needs. The other fields are indexes and allocator
+//! state. [`edit`] changes the tree one znode at a time. Client operations ([`create`], [`delete`], [`set_data`],
+//! [`set_acl`], [`multi`]) run all checks before editing, so that a refusal changes nothing. A multi edits as it
+//! proceeds, and the journal rolls those edits back on a refusal.
 //!
-//! Ids, positions in memory and hash tables differ from replica to replica. Whatever can be seen
-//! from outside (replies, the order of children and deletions, the digest, a snapshot) depends on
-//! paths and on the order of commands alone.
+//! Ids, memory locations and hash tables differ between replicas. Everything observable (replies, the order of children
+//! and deletions, the digest, snapshots) depends only on paths and on the order of commands.
 
 pub(crate) mod acl;
 mod advance;
@@ -63,7 +61,7 @@ pub(crate) use quota::Quotas;
 /// Znodes that cannot be deleted.
 const SYSTEM_PATHS: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 
-/// Written by the server alone.
+/// Written only by the server.
 pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
 
 /// The author of a write, with the time and the rules.
@@ -78,12 +76,12 @@ pub(crate) struct Author<'a> {
     pub(crate) decisions: &'a Decisions,
 }
 
-/// The permissions that long ACLs give the author, each looked up once per command: a multi may ask
-/// sixty thousand times. While a command is applied no ACL's number is given to another.
+/// Caches the author's permission checks against long ACLs for one command, since a multi may repeat a check 60,000
+/// times. ACL ids are not reused while a command is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions(RefCell<BTreeMap<(u32, i32), bool>>);
 
-/// The tree, and what helps to change it.
+/// The tree, with its indexes and allocator state.
 #[derive(Debug)]
 pub(crate) struct DataTree {
     nodes: Nodes,
@@ -98,7 +96,7 @@ pub(crate) struct DataTree {
     totals: Totals,
     /// Present while a multi runs.
     journal: Option<Journal>,
-    /// Spares an allocation per write.
+    /// A reusable buffer, which saves an allocation per write.
     scratch: Vec<u8>,
 }
 
@@ -108,7 +106,7 @@ pub(crate) struct Totals {
     pub(crate) znodes: u64,
     pub(crate) ephemerals: u64,
     pub(crate) ephemeral_path_bytes: u64,
-    /// Paths and data.
+    /// The total size of paths and data.
     pub(crate) bytes: u64,
     /// The sum of all facts' hashes, quotas included.
     pub(crate) digest: u64,
@@ -122,8 +120,7 @@ pub(crate) struct Found {
 }
 
 impl DataTree {
-    /// The tree at birth: the root and the three system znodes, of which nothing was ever created by
-    /// a client.
+    /// Creates the initial tree: the root and the three system znodes, none of which counts as created by a client.
     pub(crate) fn new() -> Self {
         let mut tree = Self::empty();
         tree.place_root(&Znode::new(b"", Some(b""), 0, 0));
@@ -133,7 +130,7 @@ impl DataTree {
         tree
     }
 
-    /// A tree that wants a root before anything else.
+    /// Creates a tree without a root. The root must be added first.
     pub(crate) fn empty() -> Self {
         let (acls, acl_uses) = AclUses::new();
         Self {
@@ -181,14 +178,14 @@ impl DataTree {
         self.totals
     }
 
-    /// No check of the path: one that is ill-formed leads nowhere, and the empty one to the root.
+    /// Looks up a path without validating it. A malformed path matches nothing, and the empty path is the root.
     pub(crate) fn find(&self, path: &str) -> Option<Found> {
         let place = digest::path(path);
         let id = self.index.find(&self.nodes, place, path)?;
         Some(Found { id, place })
     }
 
-    /// The children from the first on whose key is not below `from`.
+    /// Returns the children in `order`, starting at the first whose key is at least `from`.
     pub(crate) fn children(
         &self,
         parent: NodeId,
@@ -198,7 +195,7 @@ impl DataTree {
         self.index.sorted.children(&self.nodes, parent, order, from)
     }
 
-    /// By name. Every name is after the empty one.
+    /// Returns the children whose names sort after `name`, in order. An empty `name` yields all of them.
     pub(crate) fn children_after(
         &self,
         parent: NodeId,
@@ -208,7 +205,7 @@ impl DataTree {
         self.children(parent, Order::Name, (0, &next))
     }
 
-    /// The number of an ACL. It lasts as long as a znode has that ACL.
+    /// Interns an ACL and returns its id, which stays valid as long as a znode has that ACL.
     pub(crate) fn number_acl(&mut self, entries: Vec<Acl>) -> AclId {
         self.acl_uses.number(&mut self.nodes.acls, entries)
     }
@@ -247,7 +244,7 @@ impl DataTree {
 
     /// As [`Self::allows`], for the author of a write.
     fn lets(&self, author: &Author<'_>, znode: &Znode<'_>, wanted: Perms) -> bool {
-        /// Up to here, asking again costs less than remembering.
+        /// Up to this many entries, repeating the check is cheaper than caching it.
         const SHORT: usize = 16;
         let ask = || self.allows(znode, wanted, author.identities, author.rules.skip_acl);
         if self.nodes.acls.get(znode.acl).len() <= SHORT {
@@ -257,7 +254,7 @@ impl DataTree {
         *decisions.entry((znode.acl.0, wanted.0)).or_insert_with(ask)
     }
 
-    /// The ephemerals of a session, by path.
+    /// Returns the paths of a session's ephemerals, sorted.
     pub(crate) fn ephemerals_of(&self, session: SessionId) -> Vec<String> {
         let mut paths: Vec<String> = self.unsorted_ephemerals_of(session).collect();
         paths.sort_unstable();
@@ -277,7 +274,7 @@ impl DataTree {
         self.ephemerals.get(&session).map_or(0, BTreeSet::len)
     }
 
-    /// Containers and TTL znodes whose time has come, `max` at most.
+    /// Returns at most `max` containers and TTL znodes that are due for deletion.
     pub(crate) fn reapable(&self, now_ms: i64, never_used_ms: i64, max: usize) -> Vec<String> {
         // The tree stores a long parent once, so the paths can be far larger than the state.
         let mut room = max.saturating_mul(512).clamp(1 << 20, 16 << 20);
@@ -290,7 +287,7 @@ impl DataTree {
         .collect()
     }
 
-    /// Deletes the znode if its time has come, whatever its ACL.
+    /// Deletes the znode if it is due for deletion, regardless of its ACL.
     pub(crate) fn reap(
         &mut self,
         path: &str,
@@ -306,15 +303,15 @@ impl DataTree {
         }
     }
 
-    /// Deletes all that a session leaves behind, in the order of the paths.
+    /// Deletes a session's ephemerals, in path order.
     pub(crate) fn end_session(
         &mut self,
         session: SessionId,
         zxid: Zxid,
         changes: &mut Vec<Change>,
     ) {
-        // All clients wait meanwhile, and there may be a hundred thousand: the list goes as a
-        // whole, and nothing is looked up.
+        // There may be 100,000 ephemerals, and all clients wait meanwhile. Remove the list as a whole, and avoid path
+        // lookups.
         let ids = self.ephemerals.remove(&session).unwrap_or_default();
         let mut left_behind = self.locate(ids);
         left_behind.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
@@ -324,8 +321,7 @@ impl DataTree {
         }
     }
 
-    /// The paths of these znodes. That of the parent is computed once for siblings that come
-    /// together.
+    /// Returns the paths of these znodes. The parent's path is computed once for consecutive siblings.
     fn locate(&self, ids: impl IntoIterator<Item = NodeId>) -> Vec<(Arc<str>, Found)> {
         let mut parent = Found {
             id: NodeId::NONE,
@@ -381,20 +377,20 @@ impl DataTree {
         });
     }
 
-    /// The znode at a path that has to be well-formed.
+    /// Validates the path and looks up its znode.
     fn find_valid(&self, path: &str) -> Result<Found, OpError> {
         quorate_protocol::ZnodePath::check(path).map_err(|_| OpError::BadArguments)?;
         self.find(path).ok_or(OpError::NoNode)
     }
 }
 
-/// The text before the last slash; the empty string is the root. A path without a slash has no
-/// parent, and gives the same.
+/// Returns the text before the last slash; the empty string is the root. A path without a slash also yields the empty
+/// string.
 pub(crate) fn parent_of(path: &str) -> &str {
     &path[..path.rfind('/').unwrap_or(0)]
 }
 
-/// -1 matches any version; every other number means itself.
+/// An expected version of -1 matches any version; any other must match exactly.
 fn check_version(expected: i32, actual: i32) -> Result<(), OpError> {
     if expected == -1 || expected == actual {
         Ok(())
@@ -403,7 +399,7 @@ fn check_version(expected: i32, actual: i32) -> Result<(), OpError> {
     }
 }
 
-/// Counts up, around the end, and past -1: no request could name that.
+/// Increments with wraparound, skipping -1, which requests use to mean any version.
 fn next_version(version: i32) -> i32 {
     match version.wrapping_add(1) {
         -1 => 0,

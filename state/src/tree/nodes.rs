@@ -1,11 +1,11 @@
-//! The tree as it can be read: slots, child lists and records. A view is a clone of this.
+//! The readable part of the tree: slots, child lists and records. A view is a clone of it.
 //!
-//! A slot has the place of a znode, its record the data and metadata, and its child list (if it
-//! ever had a child) the children. Children form a list in the order of their creation, the same on
-//! every replica: a snapshot keeps it.
+//! A znode's slot holds its links, its record holds its data and metadata, and its child list (if
+//! it ever had a child) holds its children. Children are linked in creation order, which is the
+//! same on every replica and is preserved by snapshots.
 //!
-//! In the list, `next` of the last child is [`NodeId::NONE`] and `prev` of the first one is the last,
-//! so that both ends are at hand.
+//! In the list, `next` of the last child is [`NodeId::NONE`] and `prev` of the first child is the
+//! last one, so that both ends are reachable in constant time.
 
 use quorate_protocol::{Stat, Zxid};
 
@@ -15,8 +15,8 @@ use super::znode::{self, Kind, Znode};
 use crate::digest::{Fact, Fingerprint};
 use crate::pages::Pages;
 
-/// The number of a znode on this server. Other servers number theirs otherwise, so it decides no
-/// visible order.
+/// The id of a znode on this server. Ids differ between replicas, so they must not determine any
+/// observable order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeId(pub(crate) u32);
 
@@ -29,7 +29,7 @@ impl NodeId {
     }
 }
 
-/// The place of a znode.
+/// A znode's position in the tree, and the address of its record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
     pub(crate) parent: NodeId,
@@ -59,16 +59,16 @@ impl Default for Slot {
     }
 }
 
-/// The totals of the children of one znode.
+/// The head and the counters of one znode's list of children.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChildList {
     pub(crate) first: NodeId,
-    /// How many there are.
+    /// The current number of children.
     pub(crate) children: u32,
-    /// How many there ever were: sequential znodes get their numbers from it. ZooKeeper keeps 32
-    /// bits of it and misbehaves at the end; these never run out.
+    /// The number of children ever created, from which sequential znodes are numbered. ZooKeeper's
+    /// 32-bit counter misbehaves on overflow; this one never runs out.
     pub(crate) created: u64,
-    /// The write that last added or removed one.
+    /// The zxid of the last write that added or removed a child.
     pub(crate) pzxid: i64,
 }
 
@@ -93,7 +93,7 @@ impl ChildList {
     }
 }
 
-/// Everything there is to read.
+/// All the data that a read needs.
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
     pub(crate) slots: Pages<Slot>,
@@ -135,7 +135,7 @@ impl Nodes {
         self.stat_of(id, &self.znode(id))
     }
 
-    /// As [`Self::stat`], for a znode that is decoded already.
+    /// Like [`Self::stat`], for a znode that is already decoded.
     pub(crate) fn stat_of(&self, id: NodeId, znode: &Znode<'_>) -> Stat {
         let child_list = self.child_list(id);
         let children = child_list.map_or(0, |child_list| child_list.children);
@@ -146,8 +146,8 @@ impl Nodes {
             ctime: znode.ctime,
             mtime: znode.mtime,
             version: znode.version,
-            // As ZooKeeper counts: creates plus deletes, but negative at first for a znode that was
-            // born with children.
+            // As in ZooKeeper, this counts creates plus deletes. It starts out negative for a
+            // system znode that has children in the initial state.
             cversion: wrap(created.wrapping_mul(2).wrapping_sub(children.into())),
             aversion: znode.aversion,
             ephemeral_owner: match znode.kind {
@@ -160,7 +160,7 @@ impl Nodes {
         }
     }
 
-    /// In the order of their creation.
+    /// Returns the children in creation order.
     pub(crate) fn children(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
         let child_list = self.child_list(id);
         let mut next = child_list.map_or(NodeId::NONE, |child_list| child_list.first);
@@ -171,8 +171,8 @@ impl Nodes {
         })
     }
 
-    /// The znode, then its descendants, parents before children and siblings in the order of their
-    /// creation, with how far below `top` each is.
+    /// Returns `top` and its descendants, each with its depth below `top`. Parents come before
+    /// children, and siblings are in creation order.
     pub(crate) fn subtree(&self, top: NodeId) -> impl Iterator<Item = (u32, NodeId)> {
         let mut current = Some((0, top));
         std::iter::from_fn(move || {
@@ -218,7 +218,7 @@ impl Nodes {
         path
     }
 
-    /// Whether `path` leads to `id`, comparing from its end.
+    /// Returns true if `path` is the path of `id`, comparing from the last component.
     pub(crate) fn is_at(&self, id: NodeId, path: &str) -> bool {
         let mut at = id;
         let mut rest = path.as_bytes();
@@ -238,7 +238,7 @@ impl Nodes {
     }
 }
 
-/// The low 32 bits, as Java's cast to `int` has it.
+/// Returns the low 32 bits, like Java's cast to `int`.
 fn wrap(number: u64) -> i32 {
     let [a, b, c, d, ..] = number.to_le_bytes();
     i32::from_le_bytes([a, b, c, d])

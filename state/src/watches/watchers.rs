@@ -1,7 +1,7 @@
 //! The connections that watch one path.
 //!
-//! Most paths have one watcher, some have one for every client there is: a short list becomes a tree
-//! when it grows, so that neither is dear. Both are in the order of connection numbers.
+//! Most paths have one watcher, but some are watched by every client. A short list becomes a tree
+//! when it grows, so that both cases are cheap. Both are ordered by connection number.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -53,7 +53,7 @@ impl Kinds {
     }
 }
 
-/// The watches of one connection on a path, and the number under which it lists the path: see
+/// The watches of one connection on a path, and the path's number in that connection's list: see
 /// [`super::Watching`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Watch {
@@ -68,7 +68,7 @@ pub(super) enum Watchers {
     Many(BTreeMap<u64, Watch>),
 }
 
-/// Up to here, moving the entries behind a new one costs less than a tree would.
+/// Up to this length, shifting entries on insertion is cheaper than a tree.
 const FEW: usize = 64;
 
 impl Default for Watchers {
@@ -85,7 +85,7 @@ impl Watchers {
         }
     }
 
-    /// The connection's watches; none if it is not here.
+    /// Returns the connection's watches, which are empty if it does not watch this path.
     pub(super) fn get(&self, connection: u64) -> Watch {
         match self {
             Self::Few(list) => list
@@ -95,7 +95,7 @@ impl Watchers {
         }
     }
 
-    /// Sets the connection's watches; none removes it.
+    /// Sets the connection's watches. An empty set removes the connection.
     pub(super) fn set(&mut self, connection: u64, watch: Watch) {
         let is_empty = watch.kinds.is_empty();
         match self {
@@ -131,8 +131,8 @@ impl Watchers {
         }
     }
 
-    /// Shows `take` every connection in order, with its kinds to take some away, and removes those
-    /// that have none left.
+    /// Calls `take` for every connection in order, letting it remove watch kinds, then removes the
+    /// connections that have none left.
     pub(super) fn take_kinds(&mut self, mut take: impl FnMut(u64, &mut Kinds)) {
         let mut left = 0;
         let mut take = |connection: u64, watch: &mut Watch| {
@@ -150,7 +150,8 @@ impl Watchers {
                 for (connection, watch) in tree.iter_mut() {
                     take(*connection, watch);
                 }
-                // Mostly all go or none: taking thousands out one by one costs ten times as much.
+                // Usually all connections are removed or none. Removing thousands one by one costs
+                // ten times as much as clearing.
                 if left == 0 {
                     tree.clear();
                 } else if left < tree.len() {

@@ -1,8 +1,7 @@
-//! One client's connection, and its other half to the server.
+//! One proxied connection: the client's socket and the matching socket to the server.
 //!
-//! Each way has a reader, which notes when bytes have come, and a deliverer, which passes them on when
-//! they are due. Bounded: the pieces between the two, so that a client that is held back is not read
-//! from either.
+//! Each direction has a reader, which timestamps incoming bytes, and a deliverer, which forwards them when they are
+//! due. The queue between the two is bounded, so delaying a client also applies backpressure to it.
 
 use std::io;
 use std::sync::Arc;
@@ -20,11 +19,11 @@ use super::conversation::Conversation;
 use super::faults::Armed;
 use super::{Settings, Shared};
 
-/// Pieces on their way in one direction.
+/// The maximum number of pieces queued in one direction.
 const PIECES_MAX: usize = 64;
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
-/// A session is served on a connection, as long as this is there.
+/// A guard that registers a session as served by this proxy until it is dropped.
 struct Served<'a> {
     shared: &'a Shared,
     session: SessionId,
@@ -49,7 +48,7 @@ impl Drop for Served<'_> {
     }
 }
 
-/// Some bytes, and when they came; empty for the end.
+/// Received bytes and their arrival time. An empty piece marks the end of the stream.
 type Piece = (Instant, BytesMut);
 
 /// Serves a client that has just been accepted.
@@ -58,7 +57,7 @@ pub(super) fn serve(shared: Arc<Shared>, client: TcpStream) -> impl Future<Outpu
     let cuts = settings.borrow().cuts;
     async move {
         tokio::select! {
-            // Before anything else that has happened meanwhile.
+            // A cut takes precedence over any pending traffic.
             biased;
             _ = settings.wait_for(|now| now.cuts != cuts) => {}
             _ = converse(&shared, client) => {}
@@ -66,7 +65,7 @@ pub(super) fn serve(shared: Arc<Shared>, client: TcpStream) -> impl Future<Outpu
     }
 }
 
-/// Ends with an error when the connection is over before both sides have closed it.
+/// Proxies one connection. Returns an error if it breaks before both sides have closed it.
 async fn converse(shared: &Shared, client: TcpStream) -> io::Result<()> {
     let mut settings = shared.settings.subscribe();
     let now = settings.wait_for(|now| !now.hangs).await.map(|now| *now);
@@ -89,7 +88,7 @@ async fn converse(shared: &Shared, client: TcpStream) -> io::Result<()> {
         };
         let fault = deliver(shared, to_be_sent, &mut to_server, pass, || {}).await?;
         let Some(fault) = fault else { return Ok(()) };
-        // What came before it is answered first. The sender is ours.
+        // Wait until all earlier requests are answered. This cannot fail, because the sender is local.
         open.subscribe().wait_for(|open| *open == 0).await.ok();
         fault.happened();
         Err(cut())
@@ -105,7 +104,7 @@ async fn converse(shared: &Shared, client: TcpStream) -> io::Result<()> {
             }
             fault
         };
-        // Not before the client has its answers.
+        // Update the count only after the responses have been written to the client.
         let passed = || {
             open.send_replace(conversation.lock().open_count());
         };
@@ -133,7 +132,7 @@ async fn read(mut from: OwnedReadHalf, pieces: mpsc::Sender<Piece>) -> io::Resul
     loop {
         let mut piece = BytesMut::with_capacity(PIECE_BYTES_MAX);
         let is_end = from.read_buf(&mut piece).await? == 0;
-        // The other end goes only with the connection.
+        // The receiver is dropped only when the connection ends.
         let taken = pieces.send((Instant::now(), piece)).await;
         if is_end || taken.is_err() {
             return Ok(());
@@ -141,7 +140,7 @@ async fn read(mut from: OwnedReadHalf, pieces: mpsc::Sender<Piece>) -> io::Resul
     }
 }
 
-/// Waits until what came at `at` is due.
+/// Waits until bytes that arrived at `at` are due for delivery.
 async fn hold(settings: &mut watch::Receiver<Settings>, at: Instant) {
     loop {
         let Ok(now) = settings.wait_for(|now| !now.hangs).await.map(|now| *now) else {
@@ -158,8 +157,7 @@ async fn hold(settings: &mut watch::Receiver<Settings>, at: Instant) {
     }
 }
 
-/// Passes on what comes, when it is due, in the form that `pass` gives it, until there is no more or a
-/// fault is to cut the connection.
+/// Forwards each piece when it is due, transformed by `pass`, until the stream ends or a fault cuts the connection.
 async fn deliver(
     shared: &Shared,
     mut pieces: mpsc::Receiver<Piece>,

@@ -1,9 +1,9 @@
 //! Segment files: their names, preparation and header.
 //!
 //! A segment is `<sequence, 16 hex digits>.log`. Its first sector is the header, and batches
-//! follow. It gets its name only after it was filled with zeros and got its header, durably, and
-//! the name is durable before the first batch. So an undamaged segment is never shorter than its
-//! header says, and zeros in it were never written to.
+//! follow. The file gets its final name only after its header and zero fill are durable, and the
+//! name is durable before the first batch is written. An undamaged segment is therefore never
+//! shorter than its header states, and its unwritten space is all zeros.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use super::super::data_dir::Identity;
 use super::super::file::{Disk, File, read_exact_at, write_all_at, write_zeros};
 use super::entry::{SECTOR, u32_at, u64_at};
 
-/// The newest format this program reads, and the one it writes.
+/// The format version that this release writes, and the newest that it reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 /// Bytes before the first batch.
 pub(crate) const SEGMENT_HEADER: u64 = SECTOR as u64;
 /// The name of a segment in preparation.
 pub(crate) const PREPARING: &str = "segment.tmp";
 
-/// The magic number. Its place and that of the checksum are the same in every format version.
+/// The magic number. Its offset and the checksum's offset are the same in every format version.
 const MAGIC: &[u8; 8] = b"QuorLog\n";
 const CHECKSUM_AT: usize = SECTOR - 4;
-/// Most bytes to zero between two syncs, so that preparation does not delay the log's own syncs for
-/// long.
+/// The maximum number of bytes zeroed between two syncs, so that preparation does not delay the
+/// log's own syncs for long.
 const ZEROED_PER_SYNC: u64 = 8 << 20;
 
 /// An open segment.
@@ -34,7 +34,7 @@ pub(crate) struct Segment {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn File>,
     pub(crate) length: u64,
-    /// The end of the last whole batch, as [`recovery`](super::recovery) has found it.
+    /// The end of the last complete batch, as found by [`recovery`](super::recovery).
     pub(crate) written: u64,
 }
 
@@ -55,7 +55,8 @@ pub(crate) fn is_file_of_log(file_name: &str) -> bool {
     file_name == PREPARING || parse_name(file_name).is_some()
 }
 
-/// A segment in preparation: see the module's header. This is slow, so the writer does not do it.
+/// A segment being prepared, as the module documentation describes. Preparation is slow, so it is
+/// kept off the writer.
 pub(crate) struct NewSegment {
     segment: Segment,
     folder: PathBuf,
@@ -64,8 +65,8 @@ pub(crate) struct NewSegment {
 }
 
 impl NewSegment {
-    /// Creates a file with its full length and its header. If space runs out, nothing is left of
-    /// it.
+    /// Creates the file with its full length and its header. If the disk is full, the file is
+    /// removed.
     pub(crate) fn begin(
         disk: &dyn Disk,
         folder: &Path,
@@ -112,7 +113,7 @@ impl NewSegment {
         self.zeroed >= self.segment.length
     }
 
-    /// Zeroes it up to `to`, with a sync from time to time.
+    /// Zeroes the file up to offset `to`, syncing periodically.
     pub(crate) fn zero(&mut self, disk: &dyn Disk, to: u64) -> Result<(), StorageError> {
         let to = to.min(self.segment.length);
         while self.zeroed < to {
@@ -128,7 +129,7 @@ impl NewSegment {
         Ok(())
     }
 
-    /// Makes it durable and gives it its name.
+    /// Syncs the segment and renames it to its final name.
     pub(crate) fn finish(self, disk: &dyn Disk) -> Result<Segment, StorageError> {
         let synced = self.segment.file.sync_all().map_err(self.failed("sync"));
         self.or_abandon(disk, synced)?;
@@ -139,7 +140,7 @@ impl NewSegment {
         Ok(self.segment)
     }
 
-    /// Removes it and frees its space.
+    /// Removes the unfinished file to free its space.
     pub(crate) fn abandon(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         remove_if_there(disk, &self.temporary)
     }

@@ -1,6 +1,6 @@
-//! The bytes of a snapshot file: a header, compressed blocks, an end.
+//! The snapshot file format: a header, compressed blocks and an end block.
 //!
-//! All numbers little-endian, checksums CRC32C:
+//! All numbers are little-endian, and all checksums are CRC32C:
 //!
 //! ```text
 //! header  magic 8 | version u32 | header length u32 | ensemble u64 | has last u32 |
@@ -10,9 +10,9 @@
 //!         checksum of all raw bytes u32 | checksum of all block checksums u32
 //! ```
 //!
-//! A block's checksum starts from the header's and covers its number, its lengths, its method and
-//! its stored bytes: a block of another file or from another place does not pass. The file ends
-//! with the end block; without it, it is damaged, whatever else it holds.
+//! A block's checksum is seeded with the header's and covers the block's number, lengths, method
+//! and stored bytes, so a block from another file or position fails the check. A file that lacks
+//! the end block is damaged, regardless of its other contents.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use super::super::file::{File, read_exact_at, resize_zeroed};
 use super::super::log::{EntryId, u32_at, u64_at};
 use super::{SnapshotFile, SnapshotInfo};
 
-/// The newest format this program reads, and the one it writes.
+/// The format version that this release writes, and the newest that it reads.
 const FORMAT_VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"QuorSnap";
 const HEADER_FIXED: usize = 48;
-/// With an empty membership.
+/// The size of a header with an empty membership.
 const HEADER_BYTES_MIN: u32 = 52;
-/// A longer header is damage, and must not reserve memory.
+/// A longer header is treated as damage before any memory is allocated for it.
 const HEADER_BYTES_MAX: u32 = 64 << 20;
 const BLOCK_HEADER: usize = 16;
 /// Bytes in an uncompressed block: large enough to make system calls and zstd's set-up cheap, small
@@ -36,7 +36,8 @@ const BLOCK_HEADER: usize = 16;
 const BLOCK_BYTES: usize = 512 << 10;
 /// The longest block that a reader accepts, so that later releases can use larger ones.
 const BLOCK_BYTES_MAX: usize = 16 << 20;
-/// zstd's fastest regular level, as a snapshot should not keep a core from the log for long.
+/// zstd's fastest regular level, so that a snapshot does not compete with the log for a core for
+/// long.
 const LEVEL: i32 = 1;
 
 const METHOD_RAW: u32 = 0;
@@ -90,7 +91,7 @@ impl std::fmt::Debug for BlockWriter {
 }
 
 impl BlockWriter {
-    /// Also returns the header, which has to be written first.
+    /// Returns the writer and the file header, which the caller must write first.
     pub(crate) fn new(
         cluster: u64,
         info: &SnapshotInfo,
@@ -126,7 +127,7 @@ impl BlockWriter {
         Ok(())
     }
 
-    /// Writes the rest and the end.
+    /// Writes the remaining contents and the end block.
     pub(crate) fn finish(
         &mut self,
         mut write: impl FnMut(&[u8]) -> Result<(), StorageError>,
@@ -324,7 +325,7 @@ impl SnapshotReader {
         })
     }
 
-    /// Reads some bytes. 0 means the end, with everything checked.
+    /// Reads some bytes. Returns 0 at the end, after all checks have passed.
     pub(crate) fn read_some(&mut self, bytes: &mut [u8]) -> Result<usize, StorageError> {
         while self.taken == self.raw.len() && !self.at_end {
             self.next_block()?;
