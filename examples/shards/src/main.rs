@@ -35,9 +35,11 @@ async fn main() -> Result<(), Error> {
     let works = tokio::spawn(work(servers, name, shutdown.clone(), done));
     loop {
         tokio::select! {
-            Some(step) = steps.recv() => println!("{step:?}"),
+            step = steps.recv() => match step {
+                Some(step) => println!("{step:?}"),
+                None => break,
+            },
             _ = tokio::signal::ctrl_c() => shutdown.cancel(),
-            else => break,
         }
     }
     works.await?
