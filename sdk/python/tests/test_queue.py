@@ -4,10 +4,10 @@ import asyncio
 import contextvars
 import json
 import threading
+import time
 
 import pytest
-from kazoo.exceptions import ConnectionLoss
-from quorate_locks import Lock, LockLost, NotAcquired, Stopped
+from quorate_locks import Lock, LockLost, NotAcquired, Stopped, Unavailable
 from support import LIMIT_S, contenders, occupy, record, take, until, wait_for_children, wait_until
 
 
@@ -134,17 +134,23 @@ def test_one_of_many_simultaneous_tries_wins(client, path, spawn):
     assert (errors.count(NotAcquired), errors.count(type(None))) == (19, 1)
 
 
-def test_a_try_waits_one_session_timeout_for_a_connection(ensemble, connect, path, spawn):
+def test_an_outage_outlasts_a_short_limit_and_is_not_a_taken_lock(ensemble, client, connect, path, spawn):
     link = ensemble.link()
     clients = [connect(link.connect, it, connection_retry={"max_tries": -1, "max_delay": 0.2}) for it in (4, 40)]
     hasty, patient = (Lock(it, path) for it in clients)
     assert take(hasty) < take(patient)
+    occupy(client, f"{path}-taken")
+    # The second of these waits for the first, without a watch.
+    failures = [spawn(take, Lock(clients[0], f"{path}-taken"), 3) for _ in range(2)]
+    wait_for_children(client, f"{path}-taken", 3)
     link.cut()
     wait_until(lambda: not any(it.connected for it in clients))
-    attempt = spawn(take, patient, 0)
-    with pytest.raises(NotAcquired):
-        take(patient, 0.01)
-    with pytest.raises(ConnectionLoss):
-        take(hasty, 0)
+    attempts = [spawn(take, Lock(clients[1], f"{path}-{limit}"), limit) for limit in (0, 0.01)]
+    failures.append(spawn(take, hasty, 0))
+    began = time.monotonic()
+    with pytest.raises(Unavailable) as raised:
+        take(hasty, 0.01)
+    assert time.monotonic() - began >= 3.9 and not isinstance(raised.value, NotAcquired)
+    assert [type(it.exception(LIMIT_S)) for it in failures] == [Unavailable] * 3
     link.heal()
-    assert attempt.result(LIMIT_S)
+    assert all(it.result(LIMIT_S) for it in attempts)

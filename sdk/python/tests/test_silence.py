@@ -1,15 +1,16 @@
 """Leaving a silent server, and the situations in which the client must stay."""
 
+import asyncio
 import contextlib
 import socket
 import threading
 
 import pytest
-from quorate_locks import Lock, NotAcquired
+from quorate_locks import Lock
 from quorate_locks._connection import Server
 from quorate_locks._runtime import Runtime
 from quorate_locks._silence import Round, Silence
-from support import LIMIT_S, logged, take, wait_until
+from support import LIMIT_S, logged, take
 
 OTHER = Server("other", "127.0.0.1", 1)
 NEVER = 1000
@@ -68,7 +69,7 @@ def test_a_probes_reply_is_classified(client, spawn, reply, is_alive, is_usable)
     assert (probes.is_current_alive, bool(probes.other)) == (is_alive, is_usable)
 
 
-def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensemble, connect, path, caplog):
+def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensemble, connect, path, caplog, spawn):
     frozen, also_frozen = ensemble.link(), ensemble.link()
     hosts = f"{frozen.connect},{also_frozen.connect},{ensemble.connect}"
     # The shorter timeouts would make these two clients leave first.
@@ -79,18 +80,19 @@ def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensem
     with Lock(client, path).hold() as lease:
         frozen.freeze()
         also_frozen.freeze()
-        with pytest.raises(NotAcquired):
-            take(Lock(disabled, f"{path}-other", leave_silent_server=False), 0.01)
+        cancel = threading.Event()
+        waiter = spawn(take, Lock(disabled, f"{path}-other", leave_silent_server=False), cancel=cancel)
         take(Lock(client, f"{path}-free"), 0)
         lease.check()
+    cancel.set()
+    waiter.exception(LIMIT_S)
     frozen.cut()
     also_frozen.cut()
     assert states == ["SUSPENDED", "CONNECTED"]
     assert len(logged(caplog, frozen.connect)) == 1 and not logged(caplog, also_frozen.connect)
 
 
-def test_a_short_limit_takes_a_free_lock_beside_a_silent_server(ensemble, connect, path, monkeypatch):
-    monkeypatch.setattr("quorate_locks._hold.SILENT_S", 3)  # The client moves after 4 s or more.
+def test_a_short_limit_takes_a_free_lock_beside_a_silent_server(ensemble, connect, path):
     link = ensemble.link()
     lock = Lock(connect(f"{link.connect},{ensemble.connect}", 16, randomize_hosts=False), path)
     token = take(lock)
@@ -124,10 +126,11 @@ def test_new_acquisitions_do_not_suppress_kazoos_ping(ensemble, connect, path):
     take(Lock(client, path))
     link.freeze()
 
-    def has_disconnected():
-        with contextlib.suppress(NotAcquired):
-            take(Lock(client, f"{path}/{next(numbers)}"), 0.01)
-        return not client.connected
+    async def acquire_until_disconnected():
+        while client.connected:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(1), Lock(client, f"{path}/{next(numbers)}").hold():
+                    pass
 
-    wait_until(has_disconnected)
+    asyncio.run(acquire_until_disconnected())
     link.cut()

@@ -2,7 +2,7 @@
 
 from ._callback import StopCallback
 from ._election import Election
-from ._errors import Deadlock, IncompatiblePath, LockError, LockLost, NotAcquired, Stopped, UnusableClient
+from ._errors import Deadlock, IncompatiblePath, LockError, LockLost, NotAcquired, Stopped, Unavailable, UnusableClient
 from ._hold import Hold
 from ._leader import Leader
 from ._lease import AsyncLease, Lease
@@ -22,5 +22,6 @@ __all__ = [
     "NotAcquired",
     "StopCallback",
     "Stopped",
+    "Unavailable",
     "UnusableClient",
 ]

@@ -80,7 +80,7 @@ def _is_closed(client: KazooClient) -> bool:
     return client.client_state in (KeeperState.CLOSED, KeeperState.AUTH_FAILED)
 
 
-class _Handler:
+class Handler:
     """A client's handler with some methods replaced. Other clients may share the original."""
 
     def __init__(self, handler: object, **methods: object) -> None:
@@ -104,11 +104,12 @@ class Connection:
         self._dial: tuple[Future[socket.socket], tuple[str, int]] | None = None
         self._preferred: Server | None = None
         inner, handler = self._inner, client.handler
-        if not all(hasattr(inner, it) for it in ("_read_socket", "_connect_attempt", "_expand_client_hosts")):
+        if not all(hasattr(inner, it) for it in ("_read_socket", "_connect_attempt", "_authenticate_with_sasl")):
             raise UnusableClient("cannot observe the connection of this kazoo: use version 2.10 or 2.11")
-        self._read, self._attempt = inner._read_socket, inner._connect_attempt
-        inner._read_socket, inner._connect_attempt = self._read_socket, self._connect_attempt
-        inner.handler = _Handler(handler, select=self._select, create_connection=self._create_connection)
+        self._read, inner._read_socket = inner._read_socket, self._read_socket
+        self._attempt, inner._connect_attempt = inner._connect_attempt, self._connect_attempt
+        self._log_in, inner._authenticate_with_sasl = inner._authenticate_with_sasl, self._authenticate_with_sasl
+        inner.handler = Handler(handler, select=self._select, create_connection=self._create_connection)
         if getattr(handler.dispatch_callback, "func", None) is not _dispatch:
             handler.dispatch_callback = partial(_dispatch, handler.dispatch_callback)
 
@@ -145,7 +146,12 @@ class Connection:
 
     def servers(self) -> set[Server]:
         """Resolves the connect string, which can block."""
-        return {Server(*it) for it in self._inner._expand_client_hosts()}
+        servers = set()
+        for host, port in self._client.hosts:
+            with contextlib.suppress(socket.gaierror):
+                found = socket.getaddrinfo(host, port, proto=socket.IPPROTO_TCP)
+                servers |= {Server(host, str(address[0]), port) for *_, address in found}
+        return servers
 
     def open(self, server: Server, timeout_s: float) -> socket.socket:
         """Opens a separate connection with the client's TLS settings."""
@@ -170,6 +176,16 @@ class Connection:
         # kazoo does not store the negotiated timeout. It only passes two thirds of it to this method.
         self.negotiated_s = round(read_timeout * 1.5, 3)
         return self._read(read_timeout)
+
+    def _authenticate_with_sasl(self, host: str, timeout: float) -> None:
+        """kazoo takes a connection that ends during SASL for a rejected login, and closes the client for good."""
+        try:
+            self._log_in(host, timeout)
+        except exceptions.AuthFailedError as error:
+            # Old ZooKeeper servers do reject a login that way, so the first one counts unless `move` has ended it.
+            if isinstance(error.__cause__, exceptions.ConnectionDropped) and (self._preferred or self.negotiated_s):
+                raise error.__cause__ from None
+            raise
 
     def _select(self, *arguments: object) -> Any:
         ready = self._client.handler.select(*arguments)

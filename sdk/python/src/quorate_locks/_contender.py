@@ -16,13 +16,12 @@ from ._loop import Signal, log, now
 from ._place import Place
 from ._requests import TRANSIENT, Response
 from ._session import RETRY_S
-from ._tenure import UNCONFIRMED, Tenure
+from ._tenure import QUEUED, SILENT_S, TAKEN, UNCONFIRMED, Tenure
 
 # Work that ends within this time needs no watch, and its release is the only write of the record.
 _BRIEF_S = 0.01
 # The minimum interval between a holder's lists of the other contenders.
 _SURVEY_S = 1.0
-_TAKEN = "another contender holds it or is ahead in the queue"
 
 
 async def contend(tenure: Tenure, is_try: bool) -> None:
@@ -98,15 +97,17 @@ class _Contender:
                 await self._loop.sleep(RETRY_S)
 
     async def _wait_for_seat(self) -> None:
-        self._tenure.obstacle = "other contenders of this client are ahead in the queue"
+        self._tenure.obstacle = QUEUED
         if self._line.blocked:
             self._refuse_if_late()
         await self._tenure.wake.wait(RETRY_S if self._tenure.is_late else None)
 
     def _refuse_if_late(self) -> None:
-        self._tenure.obstacle = _TAKEN
+        self._tenure.obstacle = TAKEN
         if self._tenure.is_late:
-            raise NotAcquired(f"cannot acquire {self._path}: {_TAKEN}")
+            if self._tenure.runtime.silence_s >= SILENT_S:
+                raise exceptions.ConnectionLoss
+            raise NotAcquired(f"cannot acquire {self._path}: {TAKEN}")
 
     async def _advance(self) -> bool:
         """Takes the next step towards the lock. Returns true once it is granted."""

@@ -7,10 +7,10 @@ from typing import Literal
 
 from kazoo.client import KazooClient
 
-from . import _layout
+from . import _layout, _leader
 from ._errors import Stopped
 from ._hold import Hold
-from ._leader import Leader, Query
+from ._leader import Leader
 from ._lease import AsyncLease, Lease
 from ._loop import log
 from ._target import Target, choose_naming
@@ -60,15 +60,11 @@ class Election:
 
     def leader(self) -> Leader | None:
         """Returns the current leader, if any. It can change at any time, so use it only for display or routing."""
-        query = Query(self._target)
-        query.done.wait(query.limit_s)
-        return query.result()
+        return _leader.query(self._target).get()
 
     async def leader_async(self) -> Leader | None:
         """Like `leader`, without blocking the event loop."""
-        query = Query(self._target)
-        await query.done.wait_async(query.limit_s)
-        return query.result()
+        return await _leader.query(self._target).get_async()
 
     @property
     def is_live(self) -> bool:

@@ -1,12 +1,18 @@
 """The library's errors. A rejection by the server, or a closed client, raises kazoo's own exception."""
 
+from kazoo.exceptions import ConnectionLoss
+
 
 class LockError(Exception):
     """The base class of this library's errors."""
 
 
 class NotAcquired(LockError):
-    """The lock was not acquired within the time limit, so the work did not start."""
+    """Another holder kept the lock for the whole wait limit, so the work did not start."""
+
+
+class Unavailable(LockError, ConnectionLoss):  # type: ignore[misc]
+    """The ensemble did not respond in time, so the state of the lock or job is unknown."""
 
 
 class IncompatiblePath(LockError):

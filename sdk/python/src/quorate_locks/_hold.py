@@ -7,16 +7,12 @@ from collections.abc import Iterator
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from kazoo.exceptions import ConnectionLoss
-
 from . import _nesting
 from ._contender import contend
-from ._errors import Deadlock, NotAcquired
+from ._errors import Deadlock, NotAcquired, Unavailable
 from ._lease import AsyncLease, Lease
 from ._loop import now
-from ._session import RETRY_S
-from ._silence import LOOK_S
-from ._tenure import SILENT_S, Tenure
+from ._tenure import QUEUED, SILENT_S, TAKEN, Tenure
 
 # The `async with` blocks that each task is in, from the outermost.
 _nests: WeakKeyDictionary[asyncio.Task[Any], list["Hold"]] = WeakKeyDictionary()
@@ -138,17 +134,9 @@ class Hold:
             yield self._timeout
             tenure.is_late = True
             runtime.loop.post(tenure.wake.set)
-        # The attempt may finish. Only a try outlasts an outage of all servers, because a timeout is a thread's only
-        # deadline. If another server answers, the client is about to move there.
-        late_at = now()
-        while now() - started_at < tenure.session.timeout_s:
-            silence_s = runtime.silence_s
-            if not is_try and silence_s >= LOOK_S and runtime.failover.other_answered_at < late_at:
-                if min(now() - late_at, silence_s) >= SILENT_S:
-                    return
-                if tenure.target.may_leave:
-                    runtime.failover.look_around(SILENT_S)
-            yield RETRY_S
+        # The attempt may finish, so that one failed server never refuses a free lock.
+        while (left_s := started_at + tenure.session.timeout_s - now()) > 0:
+            yield left_s
 
     def _begin(self) -> None:
         tenure = self._tenure
@@ -159,10 +147,9 @@ class Hold:
         if tenure.error:
             raise tenure.error
         if not is_granted:
-            if tenure.runtime.silence_s < SILENT_S:
-                raise NotAcquired(f"cannot acquire {tenure.target.path} in time: {tenure.obstacle}")
-            kind = ConnectionLoss if self._timeout == 0 else NotAcquired
-            raise kind(f"cannot acquire {tenure.target.path} in time: no server is reachable")
+            obstacle = tenure.obstacle if tenure.runtime.silence_s < SILENT_S else "no server is reachable"
+            kind = NotAcquired if obstacle in (TAKEN, QUEUED) else Unavailable
+            raise kind(f"cannot acquire {tenure.target.path} in time: {obstacle}")
         tenure.has_begun = True
         _nesting.enter(tenure, sys._getframe(1))
 

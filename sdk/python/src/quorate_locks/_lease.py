@@ -67,7 +67,9 @@ class AsyncLease(Lease):
         thread = asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, call)
         self._tenure.threads.add(thread)
         thread.add_done_callback(self._forget)
-        return await asyncio.shield(thread)
+        # Since Python 3.14, asyncio.shield logs the exception of a thread whose caller was cancelled.
+        await asyncio.wait([thread])
+        return thread.result()
 
     def _forget(self, thread: asyncio.Future[Any]) -> None:
         self._tenure.threads.discard(thread)

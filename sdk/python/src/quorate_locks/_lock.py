@@ -43,7 +43,8 @@ class Lock:
     def hold(self, timeout: float | None = None, *, cancel: threading.Event | None = None) -> Hold:
         """Holds the lock during a `with` or `async with` block.
 
-        Entering raises `NotAcquired` after waiting `timeout` seconds for another holder; 0 tries once. It raises
+        Entering raises `NotAcquired` after waiting `timeout` seconds for another holder; 0 tries once. If the ensemble
+        does not respond, it raises `Unavailable` after `timeout` or one session timeout, whichever is longer. It raises
         `Stopped` if `cancel` is set first. Leaving raises `LockLost` if the lock may have been lost before the block
         ended, and otherwise `Stopped` if the block has seen its stop signal.
         """

@@ -16,8 +16,6 @@ from ._loop import log, now, start_thread
 # Parts of the session timeout: the silence before probing and before leaving, and the other server's minimum lead.
 PROBE, _LEAVE, _LEAD = 1 / 8, 1 / 4, 1 / 16
 _DOUBLINGS_MAX = 3
-# The silence before `Failover.look_around`, and the interval between its probes.
-LOOK_S = 0.25
 
 
 @dataclass
@@ -73,14 +71,6 @@ class Failover:
         self._connection, self._is_armed = connection, is_armed
         self._resolving = threading.Lock()
         self.silence = Silence()
-        # When a server other than the current one last answered a probe.
-        self.other_answered_at = self._looked_at = -math.inf
-
-    def look_around(self, limit_s: float) -> None:
-        """Probes the servers only to update `other_answered_at`."""
-        if now() - self._looked_at >= LOOK_S and not self._resolving.locked():
-            self._looked_at, current = now(), self._connection.current()
-            start_thread("probe", self._probe_all, Round(now()), current and current[1], limit_s)
 
     def tick(self, heartbeat: object, is_connected: bool, timeout_s: float) -> None:
         """`heartbeat` is the unanswered one, if any."""
@@ -119,5 +109,4 @@ class Failover:
         if is_current:
             probes.is_current_alive = True
         elif reply:
-            self.other_answered_at = now()
             probes.other = probes.other or (server, now())

@@ -18,7 +18,9 @@ from ._target import Target
 
 RELEASED, UNCONFIRMED, SHUT_DOWN = "released", "unconfirmed", "shut_down"
 GAVE_UP = "the contender gave up before its work started"
-# A server that has sent nothing for this long no longer delays a caller whose time limit has passed.
+TAKEN = "another contender holds it or is ahead in the queue"
+QUEUED = "other contenders of this client are ahead in the queue"
+# After this much silence from the server, a lock is no longer known to be taken.
 SILENT_S = 1.0
 # How long a cancelled caller waits for its release, which then continues in the background.
 _PROMPT_S = 0.25
