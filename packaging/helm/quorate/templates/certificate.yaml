@@ -14,6 +14,10 @@ spec:
     - {{ $service }}.{{ .Release.Namespace }}
     - {{ $service }}.{{ .Release.Namespace }}.svc
     - {{ $service }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+    - {{ $headless }}
+    - {{ $headless }}.{{ .Release.Namespace }}
+    - {{ $headless }}.{{ .Release.Namespace }}.svc
+    - {{ $headless }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
     - "*.{{ $headless }}.{{ .Release.Namespace }}.svc"
     - "*.{{ $headless }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
   # Each server also connects to its peers as a TLS client.

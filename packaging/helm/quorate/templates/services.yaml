@@ -1,4 +1,4 @@
-# Headless Service for peer traffic: each pod has its own DNS name, even while it is not ready.
+# Headless Service for peers and clients: its name resolves to every pod, and each pod has its own, even while it is not ready.
 apiVersion: v1
 kind: Service
 metadata:
