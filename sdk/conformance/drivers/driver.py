@@ -10,9 +10,10 @@ import sys
 import threading
 import time
 
+import quorate_locks
 from jobs import Jobs
 from kazoo.client import KazooClient
-from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired, Stopped
+from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired, Stopped, Unavailable
 
 POLL_S = 0.02
 connect, path, identity, timeout_ms, witness, rounds, option_list = sys.argv[1:]
@@ -114,7 +115,7 @@ def start_jobs(jobs):
 
 def conclude(action, *arguments):
     results = {WorkFailed: "failed", LockLost: "lost", NotAcquired: "busy", IncompatiblePath: "refused"}
-    results[Stopped] = "stopped"
+    results |= {Stopped: "stopped", Unavailable: "unavailable"}
     try:
         action(*arguments)
         report("result ok")
@@ -145,9 +146,12 @@ def main():
         except WorkFailed:
             os._exit(1)
         os._exit(0)
-    client = KazooClient(connect, **client_settings())
-    client.start(timeout=120)
-    threading.Thread(target=start_jobs, args=(Jobs(client, options),), daemon=True).start()
+    if "connect" in options:
+        client = quorate_locks.connect(connect, **({"timeout": int(timeout_ms) / 1000} if int(timeout_ms) else {}))
+    else:
+        client = KazooClient(connect, **client_settings())
+        client.start(timeout=120)
+    threading.Thread(target=start_jobs, args=(Jobs(client, options, identity, witness),), daemon=True).start()
     report("ready")
     settings = {"identity": identity, "kazoo_names": "kazoo" in options}
     if "tolerate" in options:

@@ -10,21 +10,34 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 
 from kazoo.client import KazooClient
-from quorate_locks import Lock
+from quorate_locks import JobRun, Lock, PeriodicJob
 
 
 class Jobs:
-    def __init__(self, client: KazooClient, options: list[str]) -> None:
+    def __init__(self, client: KazooClient, options: list[str], identity: str, witness: str) -> None:
         self._client, self._is_plain, self._is_async = client, "plain" in options, "asyncio" in options
+        self._identity, self._witness = identity, witness
 
     def run(self, job: str, path: str, number: str) -> str:
         """Returns the event that reports the job's outcome."""
         try:
+            if job == "period":
+                return f"job period ok {'ran' if self._period(path, int(number)) else 'skipped'}"
             values = {"take": self._take, "cycle": self._cycle, "crowd": self._crowd}[job](path, int(number))
         except Exception as error:  # noqa: BLE001 - the suite judges every failure
             traceback.print_exc()
             return f"job {job} failed {error!r}"
         return " ".join(["job", job, "ok", *(f"{it:.0f}" for it in values)])
+
+    def _period(self, path: str, seconds: int) -> bool:
+        def work(run: JobRun) -> None:
+            with open(f"{self._witness}.periods", "a") as file:
+                file.write(f"{self._identity} {run.period}\n")
+
+        job = PeriodicJob(self._client, path, identity=self._identity)
+        if self._is_async:
+            return asyncio.run(job.run_once_async(seconds, lambda run: run.to_thread(work, run)))
+        return job.run_once(seconds, work)
 
     def _lock(self, path: str) -> Callable[[], AbstractContextManager[object]]:
         if self._is_plain:

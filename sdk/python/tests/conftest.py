@@ -1,8 +1,10 @@
 """One server for all tests, and clients that are stopped after each."""
 
+import os
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import quorate_locks
 from kazoo.client import KazooClient
 from quorate_locks.testing import Ensemble
 from support import LIMIT_S
@@ -24,6 +26,26 @@ def connect(ensemble):
         return clients[-1]
 
     yield connect
+    for client in clients:
+        client.stop()
+        client.close()
+
+
+@pytest.fixture
+def dial(monkeypatch):
+    """Calls the library's `connect` with only the given QUORATE_ variables, named without that prefix."""
+    clients = []
+
+    def dial(servers=None, variables=None, **options):
+        for name in os.environ.keys() - {"QUORATE_BIN"}:
+            if name.startswith("QUORATE_"):
+                monkeypatch.delenv(name)
+        for name, value in (variables or {}).items():
+            monkeypatch.setenv(f"QUORATE_{name.upper()}", str(value))
+        clients.append(quorate_locks.connect(servers, **{"timeout": 40, **options}))
+        return clients[-1]
+
+    yield dial
     for client in clients:
         client.stop()
         client.close()

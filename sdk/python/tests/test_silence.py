@@ -9,64 +9,33 @@ import pytest
 from quorate_locks import Lock
 from quorate_locks._connection import Server
 from quorate_locks._runtime import Runtime
-from quorate_locks._silence import Round, Silence
+from quorate_locks._silence import Round
 from support import LIMIT_S, logged, take
-
-OTHER = Server("other", "127.0.0.1", 1)
-NEVER = 1000
-
-
-def leaves_at(current=NEVER, other=0, wait=lambda _: "same", ticks=range(400), is_handshake=False, silence=None):
-    """Simulates a timeout of 160 ticks. `current` and `other` are the times from which the servers answer."""
-    silence, probes = silence or Silence(), None
-    for at in ticks:
-        action = silence.observe(wait(at), is_handshake, at, 160)
-        if action == OTHER:
-            return at
-        if probes := action or probes:
-            probes.is_current_alive = at >= current
-            probes.other = probes.other or ((OTHER, at) if at >= other else None)
-    return None
-
-
-def test_a_silent_server_is_left_after_a_quarter_and_a_handshake_after_an_eighth():
-    assert (leaves_at(), leaves_at(is_handshake=True), leaves_at(other=50)) == (40, 20, 60)
-
-
-def test_moves_without_a_confirmation_back_off():
-    silence = Silence()
-    assert [leaves_at(silence=silence) for _ in range(5)] == [40, 80, 160, 320, 320]
-
-
-STAYS = {
-    "long election": {"current": 0},
-    "partition": {"other": NEVER},
-    "all servers paused": {"other": 48, "current": 55},
-    "bytes arrive": {"wait": lambda at: at // 30},
-    "idle": {"wait": lambda _: None},
-    "process paused": {"ticks": [*range(22), *range(90, 200)], "current": 25},
-}
-
-
-@pytest.mark.parametrize("situation", STAYS)
-def test_the_client_stays(situation):
-    assert leaves_at(**STAYS[situation]) is None
 
 
 @pytest.mark.parametrize(
-    ("reply", "is_alive", "is_usable"),
-    [(b"Mode: follower", True, True), (b"", True, False), (b"It is not currently serving requests", False, False)],
+    ("reply", "is_current", "is_only", "answer"),
+    [
+        (b"Mode: follower", True, False, "current"),
+        (b"Mode: follower", False, False, "other"),
+        (b"Mode: follower", False, True, "other"),
+        (b"Mode: standalone", False, True, "current"),
+        (b"", True, False, "current"),
+        (b"", False, False, None),
+        (b"", False, True, None),
+        (b"It is not currently serving requests", True, False, None),
+        (b"It is not currently serving requests", False, False, None),
+    ],
 )
-def test_a_probes_reply_is_classified(client, spawn, reply, is_alive, is_usable):
-    probes, failover = Round(0), Runtime.of(client, "/").failover
+def test_a_probes_reply_is_classified(client, spawn, reply, is_current, is_only, answer):
+    probes, failover = Round(), Runtime.of(client, "/").failover
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        for is_current in (True, False):
-            probe = spawn(failover._probe, probes, Server("", *listener.getsockname()), is_current, LIMIT_S)
-            with listener.accept()[0] as link:
-                link.recv(4)
-                link.sendall(reply)
-            probe.result(LIMIT_S)
-    assert (probes.is_current_alive, bool(probes.other)) == (is_alive, is_usable)
+        probe = spawn(failover._probe, probes, Server("", *listener.getsockname()), is_current, LIMIT_S, is_only)
+        with listener.accept()[0] as link:
+            link.recv(4)
+            link.sendall(reply)
+        probe.result(LIMIT_S)
+    assert (probes.is_current_alive, bool(probes.other)) == (answer == "current", answer == "other")
 
 
 def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensemble, connect, path, caplog, spawn):

@@ -6,7 +6,7 @@ import threading
 import anyio
 import pytest
 from quorate_locks import Election, Lock, LockLost, Stopped
-from support import LIMIT_S, record, revoke, take, wait_for_children
+from support import LIMIT_S, record, revoke, take, wait_for_children, wait_until
 
 
 def test_a_blocked_callback_delays_only_the_release(client, path, spawn):
@@ -161,3 +161,21 @@ def test_anyios_cancellation_reaches_a_thread_and_is_not_repeated(client, path):
         assert scope.cancelled_caught and counts[0] < 5
 
     asyncio.run(main())
+
+
+def test_a_thread_that_obeys_the_signal_logs_no_error(client, path, caplog):
+    """Python 3.14 logs the exception of a shielded future."""
+    lock = Lock(client, path)
+
+    def blocking(lease, task):
+        lock.shutdown()
+        wait_until(task.cancelling)
+        lease.check()
+
+    async def main():
+        async with lock.hold() as lease:
+            await lease.to_thread(blocking, lease, asyncio.current_task())
+
+    with pytest.raises(Stopped):
+        asyncio.run(main())
+    assert [it.getMessage() for it in caplog.records if it.name == "asyncio"] == []

@@ -150,7 +150,7 @@ class Connection:
         for host, port in self._client.hosts:
             with contextlib.suppress(socket.gaierror):
                 found = socket.getaddrinfo(host, port, proto=socket.IPPROTO_TCP)
-                servers |= {Server(host, str(address[0]), port) for *_, address in found}
+                servers |= {Server(host, str(address[0]), int(address[1])) for *_, address in found}
         return servers
 
     def open(self, server: Server, timeout_s: float) -> socket.socket:

@@ -51,7 +51,7 @@ class _Contender:
         try:
             if await self._acquire():
                 self._place.find_successor()
-                tenure.token = self._place.token
+                tenure.node, tenure.token = self._place.name, self._place.token
                 tenure.decided.open()
                 self._line.leave(tenure.wake)
                 await self._hold()
@@ -66,6 +66,8 @@ class _Contender:
             self._line.forget(self._place.name)
             tenure.wake.clear()
             await tenure.wake.wait()
+        if tenure.before_release:
+            await tenure.before_release()
         await self._place.leave()
         self._place.forget()
         self._line.leave(tenure.wake)

@@ -15,6 +15,14 @@ class Unavailable(LockError, ConnectionLoss):  # type: ignore[misc]
     """The ensemble did not respond in time, so the state of the lock or job is unknown."""
 
 
+class InvalidSettings(LockError):
+    """`connect` cannot use a variable, file or option, or a certificate or login was rejected."""
+
+
+class TicketInUse(LockError):
+    """The ticket file belongs to a process that is running or paused."""
+
+
 class IncompatiblePath(LockError):
     """The path belongs to another recipe, or holds data that a lock would overwrite."""
 

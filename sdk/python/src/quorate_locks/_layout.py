@@ -205,6 +205,11 @@ class Record:
         fields.update(tenure={"node": self.holder, "cause": cause}, renewTime=_wall_time())
         return type(self)(self.recipe, fields, self.version, self.mzxid)
 
+    def killed(self) -> Self:
+        tenure = self._get("tenure", dict[str, object]())
+        tenure = {**(tenure if tenure.get("node") == self.holder else {}), "node": self.holder, "cause": "killed"}
+        return type(self)(self.recipe, {**self.fields, "tenure": tenure}, self.version, self.mzxid)
+
     def _get(self, key: str, default: _T) -> _T:
         value = self.fields.get(key)
         return value if isinstance(value, type(default)) else default

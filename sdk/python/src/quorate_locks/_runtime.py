@@ -49,6 +49,8 @@ class Runtime:
         self.beaten = Signal(self.loop)
         # The acquisitions that have not left the queue, oldest first. Iterate over a copy.
         self.tenures: dict[Tenure, None] = {}
+        # Set by `connect`: a silent server must not delay the first session or a reconnect, even without a lock.
+        self.leaves_handshakes = False
         self.failover = Failover(self.connection, self._may_leave)
         self._steps = {"heartbeat": self.session.beat, "contenders": self.loop.step, "supervisor": self._supervise}
         self._running: set[str] = set()
@@ -95,6 +97,8 @@ class Runtime:
         self.failover.tick(session.pending, bool(session.connected_id), session.timeout_s)
 
     def _may_leave(self) -> bool:
+        if self.leaves_handshakes and not (self.session.connected_id and self.connection.negotiated_s):
+            return True
         return any(tenure.target.may_leave for tenure in self.tenures.copy())
 
     def _on_heartbeat(self) -> None:

@@ -1,6 +1,7 @@
 """Leaves a silent server in time to keep the lease, but only if another server answers a probe and this one does not.
 
 A timer alone would also disconnect the client when all servers are paused or slow, or when its own link is busy.
+sdk/README.md specifies the rule.
 """
 
 import contextlib
@@ -9,59 +10,67 @@ import ssl
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Literal
 
 from ._connection import Connection, Server
 from ._loop import log, now, start_thread
 
-# Parts of the session timeout: the silence before probing and before leaving, and the other server's minimum lead.
-PROBE, _LEAVE, _LEAD = 1 / 8, 1 / 4, 1 / 16
-_DOUBLINGS_MAX = 3
+# Parts of the session timeout: the interval between probes, and a gap between observations that is a pause.
+PROBE, _PAUSE = 1 / 8, 1 / 16
+# The silence before leaving. Abandoning a handshake fails no request, and part of the lease has already passed.
+_PATIENCE = {"silent": 1 / 4, "handshake": 1 / 16}
+_DOUBLINGS_MAX = 4
+# The probes for a single address, which may be a balancer.
+_BALANCED_PROBES = 3
+_NOT_SERVING = (b"not currently serving", b"Mode: read-only", b"Leader: unknown")
+
+Link = Literal["active", "handshake", "silent"]
 
 
 @dataclass
 class Round:
     """The results of probing all servers concurrently."""
 
-    started_at: float
     is_current_alive: bool = False
-    # The first other server that has answered, and when.
-    other: tuple[Server, float] | None = None
+    # The first other server that has answered.
+    other: Server | None = None
 
 
 class Silence:
     """Decides when to probe and when to leave. No I/O."""
 
     def __init__(self) -> None:
-        # Moves since the last answered heartbeat. Each doubles the silence that the next one needs.
+        # Moves since the last answered heartbeat. Every second one doubles the patience.
         self.moves = 0
-        self._wait: object = None
         self._since = self._observed_at = -math.inf
-        self._round: Round | None = None
+        self._probed_at: float | None = None
+        self._other_at: float | None = None
 
-    def observe(self, wait: object, is_handshake: bool, at: float, timeout_s: float) -> Round | Server | None:
-        """Returns probes to send, or a server to move to. `wait` changes with any progress, and is None when idle."""
-        if wait is None or wait != self._wait:
-            self._wait, self._since, self._round = wait, at, None
-        elif at - self._observed_at > timeout_s * _LEAD:
+    def observe(self, at: float, link: Link, has_other: bool, timeout: float) -> Literal["probe", "move"] | None:
+        """`has_other` is true if, in the latest round, another server has answered and the current one has not."""
+        if at - self._observed_at > timeout * _PAUSE:
             # This process was paused, so the current server's answer may be unread.
-            self._round = None
+            self._other_at = None
+        if link == "active" or self._observed_at == -math.inf:
+            self._since, self._probed_at = at, None
         self._observed_at = at
-        # Abandoning a handshake fails no request, and part of the lease has already passed.
-        scale = 2 ** min(self.moves, _DOUBLINGS_MAX) / (2 if is_handshake else 1)
-        due = self._since + timeout_s * _LEAVE * scale
-        if at < due - timeout_s * PROBE * min(scale, 1):
+        if link == "active":
             return None
-        probes = self._round
-        if probes and probes.other and not probes.is_current_alive:
-            server, answered_at = probes.other
-            if at < max(due, answered_at + timeout_s * _LEAD):
-                return None
-            self.moves, self._wait = self.moves + 1, None
-            return server
-        if probes and at < probes.started_at + timeout_s * PROBE:
+        patience = timeout * _PATIENCE[link] * 2 ** min(self.moves // 2, _DOUBLINGS_MAX)
+        if at - self._since < patience / 2:
             return None
-        self._round = Round(at)
-        return self._round
+        if self._probed_at is None or (not has_other and at - self._probed_at >= timeout * PROBE):
+            self._probed_at, self._other_at = at, None
+            return "probe"
+        if not has_other:
+            self._other_at = None
+            return None
+        if self._other_at is None:
+            self._other_at = at
+        if at - self._since < patience or at - self._other_at < patience / 4:
+            return None
+        self.moves, self._since, self._probed_at = self.moves + 1, at, None
+        return "move"
 
 
 class Failover:
@@ -70,31 +79,40 @@ class Failover:
     def __init__(self, connection: Connection, is_armed: Callable[[], bool]) -> None:
         self._connection, self._is_armed = connection, is_armed
         self._resolving = threading.Lock()
-        self.silence = Silence()
+        self.silence, self._round = Silence(), Round()
+        # The socket, and when it last received bytes.
+        self._progress: object = None
 
     def tick(self, heartbeat: object, is_connected: bool, timeout_s: float) -> None:
         """`heartbeat` is the unanswered one, if any."""
         connection = self._connection
         current = connection.current() if (heartbeat or not is_connected) and self._is_armed() else None
-        action = self.silence.observe(current and (current, connection.received_at), not is_connected, now(), timeout_s)
-        if current and isinstance(action, Round) and not self._resolving.locked():
-            start_thread("probe", self._probe_all, action, current[1], timeout_s * _LEAVE)
-        elif current and isinstance(action, Server):
-            connection.move(current[0], action)
+        previous, self._progress = self._progress, (current, connection.received_at)
+        link: Link = "silent" if is_connected else "handshake"
+        if not current or previous != self._progress:
+            link = "active"
+        other = None if self._round.is_current_alive else self._round.other
+        action = self.silence.observe(now(), link, other is not None, timeout_s)
+        if current and action == "probe":
+            self._round = Round()
+            if not self._resolving.locked():
+                start_thread("probe", self._probe_all, self._round, current[1], timeout_s * _PATIENCE["silent"])
+        elif current and other and action == "move":
+            connection.move(current[0], other)
             message = "leaving the silent server %s:%d for %s:%d; leave_silent_server=False disables this"
-            start_thread("log", log.warning, message, *current[1], *action[1:])
+            start_thread("log", log.warning, message, *current[1], *other[1:])
 
-    def _probe_all(self, probes: Round, address: tuple[str, int] | None, limit_s: float) -> None:
+    def _probe_all(self, probes: Round, address: tuple[str, int], limit_s: float) -> None:
         with self._resolving:
             servers = self._connection.servers()
+        current = next((it for it in servers if it[1:] == address), Server(address[0], *address))
         others = [it for it in servers if it[1:] != address]
-        if others and address:
-            current = next((it for it in servers if it[1:] == address), Server(address[0], *address))
+        if others:
             start_thread("probe", self._probe, probes, current, True, limit_s)
-        for server in others:
-            start_thread("probe", self._probe, probes, server, False, limit_s)
+        for server in others or [current] * _BALANCED_PROBES:
+            start_thread("probe", self._probe, probes, server, False, limit_s, not others)
 
-    def _probe(self, probes: Round, server: Server, is_current: bool, limit_s: float) -> None:
+    def _probe(self, probes: Round, server: Server, is_current: bool, limit_s: float, is_only: bool = False) -> None:
         try:
             reply = b""
             # A server at its connection limit closes the probe. It is alive, but would not accept this client.
@@ -104,9 +122,9 @@ class Failover:
                 reply = link.recv(4096)
         except OSError:
             return
-        if any(sign in reply for sign in (b"not currently serving", b"Mode: read-only", b"Leader: unknown")):
+        if any(sign in reply for sign in _NOT_SERVING):
             return
-        if is_current:
+        if is_current or (is_only and b"Mode: standalone" in reply):
             probes.is_current_alive = True
         elif reply:
-            probes.other = probes.other or (server, now())
+            probes.other = probes.other or server

@@ -22,6 +22,11 @@ def choose_naming(recipe: str, naming: str | None, kazoo_names: bool) -> str | N
     return "kazoo" if kazoo_names else naming
 
 
+def check_path(path: str) -> None:
+    if not re.fullmatch(r"(/[^/]+)+", path):
+        raise ValueError(f"{path!r} is not a valid lock path: use an absolute path such as /locks/report")
+
+
 @dataclass
 class Target:
     client: KazooClient
@@ -36,8 +41,7 @@ class Target:
     is_shut_down: bool = False
 
     def __post_init__(self) -> None:
-        if not re.fullmatch(r"(/[^/]+)+", self.path):
-            raise ValueError(f"{self.path!r} is not a valid lock path: use an absolute path such as /locks/report")
+        check_path(self.path)
         if self.chosen_identity and _layout.REQUEST.match(self.chosen_identity):
             raise ValueError(f"the identity {self.identity!r} is reserved for requests to holders: choose another")
         if self.is_container and self.naming == "kazoo":

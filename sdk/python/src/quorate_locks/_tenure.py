@@ -3,7 +3,8 @@
 import asyncio
 import os
 import threading
-from collections.abc import Callable
+import traceback
+from collections.abc import Awaitable, Callable
 from types import FrameType
 from typing import Any
 
@@ -16,7 +17,7 @@ from ._runtime import Runtime
 from ._session import END, STOP
 from ._target import Target
 
-RELEASED, UNCONFIRMED, SHUT_DOWN = "released", "unconfirmed", "shut_down"
+RELEASED, FAILED, UNCONFIRMED, SHUT_DOWN = "released", "failed", "unconfirmed", "shut_down"
 GAVE_UP = "the contender gave up before its work started"
 TAKEN = "another contender holds it or is ahead in the queue"
 QUEUED = "other contenders of this client are ahead in the queue"
@@ -53,6 +54,7 @@ class Tenure:
         self.session = self.runtime.session
         # The contender sets these before it opens `decided`.
         self.token = self.owner = 0
+        self.node = ""
         self.error: Exception | None = None
         self.obstacle = "the servers are responding too slowly"
         # The lock is granted or the attempt is over; the contender's znode is deleted.
@@ -64,6 +66,9 @@ class Tenure:
         # Wakes the contender.
         self.wake = Signal(self.runtime.loop)
         self.on_stop: Callable[[], None] | None = None
+        # A job's last step, which must not raise, and for that step, why the work has not run to its end.
+        self.before_release: Callable[[], Awaitable[None]] | None = None
+        self.failure = ""
         self.callbacks: set[StopCallback] = set()
         # The calls of `to_thread` that have not returned.
         self.threads: set[asyncio.Future[Any]] = set()
@@ -197,18 +202,22 @@ class Tenure:
             # A forked child is leaving its parent's block.
             self.left.open()
             return 0.0
+        if error is not None and self.before_release:
+            self.failure = "".join(traceback.format_exception_only(error)).strip()
         with self._mutex:
             self.check()
             self._share_sighting(error)
             # A leader's work is meant to end at the signal.
             self._is_cut_short = self.target.recipe == LOCK and self.is_signalled and self.stopping.was_seen
+            if self.loss or self._is_cut_short:
+                self.failure = self.failure or self.reason
             if not self.cause:
                 if not self.has_begun:
                     self.cause, self.reason = RELEASED, GAVE_UP
                 elif error is None:
                     self.cause, self.reason = RELEASED, "released by the holder"
                 elif isinstance(error, Exception):
-                    self.cause, self.reason = "failed", f"the work raised {type(error).__name__}"
+                    self.cause, self.reason = FAILED, f"the work raised {type(error).__name__}"
                 else:
                     self.cause, self.reason = SHUT_DOWN, f"the work was ended by {type(error).__name__}"
             self.has_ended, self.frame, self.task, self.on_stop = True, None, None, None

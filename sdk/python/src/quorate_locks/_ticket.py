@@ -1,0 +1,134 @@
+"""The ticket file, with which a restarted process or `quorate sessions close` closes a dead process's session.
+
+The kernel's locks are the proof of death. The owner alone holds FILE.lock. It shares FILE.busy with its forked
+children, which may still do its work after it has died.
+"""
+
+import contextlib
+import os
+import re
+import struct
+import sys
+import threading
+from pathlib import Path
+from typing import Self
+
+from kazoo.client import KazooClient
+
+from ._errors import InvalidSettings, TicketInUse
+from ._loop import log, start_thread
+from ._start import discard
+
+if sys.platform != "win32":
+    import fcntl
+
+# Java's writer has the prefix.
+_TICKET = re.compile(rb"(?:fcntl:)?([0-9a-fA-F]{1,16})-[0-9a-fA-F]{1,16}-([0-9a-fA-F]{32})")
+# The descriptors of FILE.lock. A forked child closes them, or it would prevent the restart of its parent.
+_owned: set[int] = set()
+
+
+def _disown() -> None:
+    while _owned:
+        os.close(_owned.pop())
+
+
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_disown)
+
+
+class TicketFile:
+    """Entering takes the file. It stays taken until the process exits, unless the block raises."""
+
+    def __init__(self, path: str) -> None:
+        self._path, self._pid = os.path.abspath(path), os.getpid()
+        self._descriptors: list[int] = []
+        self._mutex = threading.Lock()
+        self._saved: object = None
+        self._has_orphans = False
+        # The client whose sessions the file will follow.
+        self.client: KazooClient = None
+
+    def __enter__(self) -> Self:
+        if sys.platform == "win32":
+            raise InvalidSettings("ticket files need flock, which Windows does not have: omit ticket_file")
+        try:
+            self._lock()
+        except OSError as error:
+            self.__exit__(type(error), error, None)
+        return self
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if error is None:
+            return
+        if self.client:
+            self.client.remove_listener(self._on_state)
+            start_thread("stop", discard, self.client)
+        for descriptor in self._descriptors:
+            _owned.discard(descriptor)
+            os.close(descriptor)
+        if isinstance(error, BlockingIOError):
+            advice = "give each client its own ticket file"
+            raise TicketInUse(f"{self._path} belongs to a process that is still running: {advice}") from None
+        if isinstance(error, OSError):
+            advice = "choose a file in a local directory that this user can write"
+            raise InvalidSettings(f"cannot use the ticket file {self._path}: {error}: {advice}") from error
+
+    def _lock(self) -> None:
+        _owned.add(owner := self._open(".lock"))
+        fcntl.flock(owner, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if sys.platform == "linux":
+            # Here Java's lock does not conflict with flock. Unlike lockf's, this one survives another open and close.
+            fcntl.fcntl(owner, fcntl.F_OFD_SETLK, struct.pack("h", fcntl.F_WRLCK).ljust(64, b"\0"))
+        os.set_inheritable(busy := self._open(".busy"), True)
+        try:
+            fcntl.flock(busy, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            self._has_orphans = True
+        fcntl.flock(busy, fcntl.LOCK_SH | fcntl.LOCK_NB)
+
+    def _open(self, suffix: str) -> int:
+        self._descriptors.append(os.open(self._path + suffix, os.O_RDWR | os.O_CREAT, 0o600))
+        return self._descriptors[-1]
+
+    def abandoned_session(self) -> tuple[int, bytes] | None:
+        """Returns the previous owner's session as kazoo's `client_id`, if it is safe to close."""
+        try:
+            ticket = _TICKET.fullmatch(Path(self._path).read_bytes().strip())
+        except FileNotFoundError:
+            return None
+        except OSError:
+            ticket = None
+        if not ticket or self._has_orphans:
+            reason = "a child of its previous owner is still running" if ticket else "it holds no valid ticket"
+            log.warning("cannot close the session in %s, so it has to expire: %s", self._path, reason)
+            return None
+        return int.from_bytes(int(ticket[1], 16).to_bytes(8), signed=True), bytes.fromhex(ticket[2].decode())
+
+    def follow(self) -> None:
+        """kazoo calls a listener before it sends a request, so a session is in the file before it holds a lock."""
+        self.client.add_listener(self._on_state)
+        self._save()
+
+    def _on_state(self, _state: object) -> None:
+        try:
+            self._save()
+        except OSError as error:
+            log.warning("cannot update %s: if this process dies, its session has to expire: %s", self._path, error)
+
+    def _save(self) -> None:
+        if os.getpid() != self._pid:
+            # A child that restarts the client does not own the file.
+            return
+        with self._mutex:
+            session = self.client.client_id
+            if not (session and session[0]) or session == self._saved:
+                return
+            unfinished = f"{self._path}.new"
+            # It exists only after a crash, and may have other permissions.
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(unfinished)
+            with open(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
+                file.write(f"{session[0] % 2**64:x}-0-{session[1].hex()}\n")
+            os.replace(unfinished, self._path)
+            self._saved = session

@@ -1,0 +1,184 @@
+"""`connect`: its variables, its errors, and how its client finds a server."""
+
+import contextlib
+import inspect
+import select
+import socket
+import subprocess
+import threading
+from types import SimpleNamespace
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoAuthError
+from kazoo.security import make_acl, make_digest_acl
+from quorate_locks import InvalidSettings, Lock, Unavailable
+from quorate_locks.testing import find_binary
+from support import LIMIT_S, logged, take, wait_until
+
+needs_host_names = pytest.mark.skipif(
+    "check_hostname" not in inspect.signature(KazooClient).parameters, reason="kazoo 2.10 passes no host name"
+)
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory):
+    """A server with a TLS port that requires a client certificate, and with the SASL user `worker`."""
+    directory = tmp_path_factory.mktemp("secured")
+    for name in ("certs", "other"):
+        subprocess.run([find_binary(), "certs", "init", "--dir", directory / name], capture_output=True, check=True)
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
+        plain, tls = one.getsockname()[1], two.getsockname()[1]
+    module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+    (directory / "jaas").write_text(f'Server {{ {module} user_worker="secret"; }};')
+    settings = f"""dataDir={directory}/data
+        clientPort={plain}
+        clientPortAddress=127.0.0.1
+        secureClientPort={tls}
+        secureClientPortAddress=127.0.0.1
+        admin.enableServer=false
+        ssl.keyStore.location={directory}/certs/localhost.pem
+        ssl.trustStore.location={directory}/certs/ca.pem
+        authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
+        java.security.auth.login.config={directory}/jaas"""
+    (directory / "zoo.cfg").write_text(settings)
+
+    def is_serving():
+        assert server.poll() is None
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", plain)) as link:
+            link.sendall(b"srvr")
+            return b"Mode" in link.recv(4096)
+
+    with subprocess.Popen([find_binary(), "serve", directory / "zoo.cfg"], env={}) as server:
+        try:
+            wait_until(is_serving)
+            files = {"ca": directory / "certs/ca.pem", "cert": directory / "certs/client.pem"}
+            yield SimpleNamespace(plain=f"127.0.0.1:{plain}", tls=f"127.0.0.1:{tls}", files=files, directory=directory)
+        finally:
+            server.kill()
+
+
+@pytest.fixture
+def refusing():
+    """An address that refuses connections."""
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{unused.getsockname()[1]}"
+
+
+def test_the_argument_takes_precedence_over_the_variable(dial, ensemble, refusing, path):
+    assert type(dial(None, {"server": ensemble.connect, "context": "ignored", "ca": ""})) is KazooClient
+    assert take(Lock(dial(ensemble.connect, {"server": refusing}), path))
+
+
+def test_an_outage_names_the_servers_and_the_cause(dial, refusing):
+    with pytest.raises(Unavailable, match=f"{refusing}.*refused"):
+        dial(refusing, timeout=0.5)
+
+
+@pytest.mark.parametrize(
+    ("variables", "words"),
+    [
+        ({"context": "prod", "server": ""}, "QUORATE_CONTEXT"),
+        ({"server": "127.0.0.1:port"}, "HOST:PORT"),
+        ({"cert": "client.pem"}, "QUORATE_CERT requires TLS"),
+        ({"server_name": "zk"}, "QUORATE_SERVER_NAME requires TLS"),
+        ({"ca": "ca.pem", "key": "key.pem"}, "QUORATE_KEY requires"),
+        ({"ca": "/missing.pem", "server_name": "zk"}, "QUORATE_CA=/missing.pem"),
+        ({"ca": __file__, "server_name": "zk"}, "QUORATE_CA=.*PEM"),
+        ({"auth": "@/missing"}, "cannot read /missing"),
+        ({"auth": "scram:me:secret"}, "scheme scram"),
+        ({"auth": "kerberos"}, "scheme kerberos"),
+        ({"auth": "me:secret:x"}, "not valid"),
+        ({"auth": "sasl:secret"}, "not valid"),
+    ],
+)
+def test_a_setting_that_cannot_be_honoured_is_an_error(dial, ensemble, monkeypatch, variables, words):
+    monkeypatch.setattr(KazooClient, "start_async", lambda _: pytest.fail("it has connected"))
+    with pytest.raises(InvalidSettings, match=words) as raised:
+        dial(None, {"server": ensemble.connect, **variables})
+    assert "secret" not in str(raised.value)
+
+
+@needs_host_names
+def test_tls_verifies_the_host(dial, secured, path):
+    assert take(Lock(dial(secured.tls, secured.files), path))
+    with pytest.raises(InvalidSettings, match="use_ssl"):
+        dial(secured.tls, secured.files, use_ssl=False)
+
+
+@pytest.mark.parametrize("wrong", ["server_name", "ca", "cert"])
+def test_tls_names_a_rejected_certificate(dial, secured, wrong):
+    other = secured.directory / "other"
+    right = {**secured.files, "server_name": "localhost"}
+    value = {"server_name": "elsewhere", "ca": other / "ca.pem", "cert": other / "client.pem"}[wrong]
+    dial(secured.tls, right)
+    with pytest.raises(InvalidSettings, match=f"QUORATE_{wrong.upper()}={value}"):
+        dial(secured.tls, {**right, wrong: value}, timeout=1)
+
+
+def test_logins_come_from_the_variable_or_its_file(dial, secured, path, tmp_path):
+    (tmp_path / "auth").write_text('# both\r\n  sasl:worker:secret\r\n"digest:bob:a b " \n')
+    both = dial(secured.plain, {"auth": f"@{tmp_path}/auth"})
+    both.create(path, acl=[make_acl("sasl", "worker", all=True)])
+    both.create(f"{path}-digest", acl=[make_digest_acl("bob", "a b ", all=True)])
+    assert both.get(path) and both.get(f"{path}-digest")
+    digest = dial(secured.plain, {"auth": "digest:bob:a b \n"})
+    assert digest.get(f"{path}-digest")
+    with pytest.raises(NoAuthError):
+        digest.get(path)
+    with pytest.raises(InvalidSettings, match="login was rejected"):
+        dial(secured.plain, {"auth": "sasl:worker:wrong"})
+
+
+def test_leaving_a_server_during_sasl_keeps_the_client(dial, secured, path, caplog):
+    def hang_after_the_handshake():
+        host, port = secured.plain.split(":")
+        with listener.accept()[0] as near, socket.create_connection((host, int(port))) as far:
+            far.sendall(near.recv(4096))
+            near.sendall(far.recv(4096))
+            while select.select([near], [], [], LIMIT_S)[0] and near.recv(4096):
+                has_hung.set()
+
+    has_hung = threading.Event()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=hang_after_the_handshake, daemon=True).start()
+        servers = f"127.0.0.1:{listener.getsockname()[1]},{secured.plain}"
+        client = dial(servers, {"auth": "sasl:worker:secret"}, timeout=10, randomize_hosts=False)
+    assert has_hung.is_set() and take(Lock(client, path))
+    wait_until(lambda: logged(caplog, "leaving the silent server"))
+
+
+def test_a_name_is_resolved_again_and_a_silent_address_is_left(dial, ensemble, monkeypatch, path):
+    frozen, old, new = links = [ensemble.link() for _ in range(3)]
+    addresses, resolve = links[:2], socket.getaddrinfo
+
+    def getaddrinfo(host, port, *arguments, **options):
+        places = [it.connect.split(":") for it in addresses] if host == "ensemble.test" else [(host, port)]
+        return [found for place in places for found in resolve(*place, *arguments, **options)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    frozen.freeze()
+    client = dial("ensemble.test", timeout=10, randomize_hosts=False)
+    session, addresses = client.client_id, [new]
+    frozen.cut()
+    old.cut()
+    assert take(Lock(client, path), 0) and client.client_id == session
+    ensemble.expire(session[0])
+    wait_until(lambda: client.client_id not in (None, session))
+
+
+def test_the_back_off_stays_below_a_second(dial, ensemble):
+    pauses, retry = [0.0], dial(ensemble.connect)._connection.retry_sleeper.copy()
+
+    def fail():
+        pauses.append(0.0)
+        if len(pauses) < 50:
+            raise Unavailable
+
+    def sleep(seconds):
+        pauses[-1] += seconds
+
+    retry.sleep_func = sleep
+    retry(fail)
+    assert 0.4 < max(pauses) <= 1

@@ -1,0 +1,119 @@
+"""A restarted process closes its predecessor's session, but only with proof that the predecessor has exited."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+from quorate_locks import InvalidSettings, Lock, NotAcquired, TicketInUse, Unavailable
+from quorate_locks.testing import find_binary
+from support import contenders, logged, record, take, wait_until
+
+HOLDER = """
+import os, sys
+from quorate_locks import Lock, connect
+
+servers, ticket, path, forks = sys.argv[1:]
+with Lock(connect(servers, ticket_file=ticket, timeout=40), path).hold():
+    if not forks or os.fork() == 0:
+        print("started", flush=True)
+    sys.stdin.read()
+    os._exit(0)
+"""
+JAVA_LOCK = (
+    "import fcntl, sys; fcntl.lockf(f := open(sys.argv[1], 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB); print(); input()"
+)
+
+
+@pytest.fixture
+def ticket(tmp_path):
+    return tmp_path / "ticket"
+
+
+@pytest.fixture
+def start(ensemble, client, ticket, path):
+    holders = []
+
+    def start(forks=""):
+        command = [sys.executable, "-c", HOLDER, ensemble.connect, ticket, path, forks]
+        holders.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        assert holders[-1].stdout.readline() == b"started\n"
+        wait_until(lambda: record(client, path).get("node"))
+        return holders[-1]
+
+    yield start
+    for holder in holders:
+        with holder:
+            holder.kill()
+
+
+def kill(holder):
+    holder.kill()
+    holder.wait()
+
+
+def close_with_cli(ensemble, ticket):
+    command = [find_binary(), "sessions", "close", "--server", ensemble.connect, "--ticket-file", ticket]
+    return subprocess.run(command, env={}, capture_output=True, check=False).returncode == 0
+
+
+def test_a_paused_owner_keeps_its_lock_and_a_dead_one_loses_it(start, dial, ensemble, client, ticket, path):
+    holder = start()
+    holder.send_signal(signal.SIGSTOP)
+    with pytest.raises(TicketInUse, match=str(ticket)):
+        dial(ensemble.connect, ticket_file=ticket)
+    assert not close_with_cli(ensemble, ticket) and contenders(client, path)
+    kill(holder)
+    successor = dial(ensemble.connect, ticket_file=ticket)
+    assert not contenders(client, path) and record(client, path)["tenure"]["cause"] == "killed"
+    assert take(Lock(successor, path), 0) and os.stat(ticket).st_mode & 0o777 == 0o600
+
+
+def test_the_cli_closes_a_dead_owners_session(start, ensemble, client, ticket, path):
+    kill(start())
+    assert close_with_cli(ensemble, ticket) and not contenders(client, path)
+
+
+def test_a_surviving_child_prevents_the_takeover_but_not_the_restart(start, dial, ensemble, ticket, path, caplog):
+    kill(start(forks="yes"))
+    with pytest.raises(NotAcquired):
+        take(Lock(dial(ensemble.connect, ticket_file=ticket), path), 0)
+    assert logged(caplog, "a child of its previous owner")
+
+
+def test_javas_kind_of_lock_excludes_in_both_directions(dial, ensemble, ticket):
+    command, pipes = [sys.executable, "-c", JAVA_LOCK, f"{ticket}.lock"], dict.fromkeys(("stdin", "stdout"), -1)
+    with subprocess.Popen(command, **pipes) as java:
+        assert java.stdout.readline()
+        with pytest.raises(TicketInUse):
+            dial(ensemble.connect, ticket_file=ticket)
+    dial(ensemble.connect, ticket_file=ticket)
+    # This opens and closes the file, which must not release the first client's locks.
+    with pytest.raises(TicketInUse):
+        dial(ensemble.connect, ticket_file=ticket)
+    assert b"BlockingIOError" in subprocess.run(command, input=b"\n", capture_output=True, check=False).stderr
+
+
+@pytest.mark.parametrize("old", [b"\xff", b"", b"fcntl:ffffffffffffff01-fffffffffff-" + b"ab" * 16])
+def test_a_useless_ticket_is_replaced_for_every_session(dial, ensemble, ticket, old):
+    ticket.write_bytes(old)
+    client = dial(ensemble.connect, ticket_file=ticket)
+    first = client.client_id
+    assert ticket.read_text() == f"{first[0]:x}-0-{first[1].hex()}\n"
+    ensemble.expire(first[0])
+    wait_until(lambda: client.client_id not in (None, first))
+    client.sync("/")
+    assert ticket.read_text().startswith(f"{client.client_id[0]:x}-")
+
+
+def test_a_failed_connect_leaves_the_file_for_the_next(start, dial, ensemble, client, ticket, path):
+    kill(start())
+    link = ensemble.link()
+    link.cut()
+    with pytest.raises(Unavailable):
+        dial(link.connect, ticket_file=ticket, timeout=0.2)
+    with pytest.raises(InvalidSettings, match="missing"):
+        dial(ensemble.connect, ticket_file=ticket.parent / "missing/ticket")
+    dial(ensemble.connect, ticket_file=ticket)
+    assert not contenders(client, path)
