@@ -2,6 +2,7 @@ import io.quorate.locks.DistributedLock;
 import io.quorate.locks.Election;
 import io.quorate.locks.LockException;
 import io.quorate.locks.Options;
+import io.quorate.locks.Quorate;
 import io.quorate.locks.Work;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -89,6 +90,8 @@ final class Driver {
             System.out.println("result stopped");
         } catch (LockException.IncompatiblePath error) {
             System.out.println("result refused");
+        } catch (LockException.Unavailable error) {
+            System.out.println("result unavailable");
         }
     }
 
@@ -150,29 +153,38 @@ final class Driver {
         return true;
     }
 
+    private static CuratorFramework connect(String servers, int timeoutMs) throws Exception {
+        if (options.contains("connect")) {
+            return timeoutMs == 0 ? Quorate.connect(servers)
+                    : Quorate.builder().servers(servers).curator(curator -> curator.sessionTimeoutMs(timeoutMs)).connect();
+        }
+        // Curator would otherwise adopt the servers' own addresses, and bypass the proxy.
+        CuratorFramework client = timeoutMs == 0 ? CuratorFrameworkFactory.newClient(servers, new RetryNTimes(10, 100))
+                : CuratorFrameworkFactory.builder().connectString(servers).ensembleTracker(false)
+                        .sessionTimeoutMs(timeoutMs).retryPolicy(new RetryNTimes(10, 100)).build();
+        client.start();
+        client.blockUntilConnected();
+        return client;
+    }
+
     public static void main(String[] arguments) throws Exception {
         String path = arguments[1];
         witness = arguments[4];
         int rounds = Integer.parseInt(arguments[5]);
         options = List.of(arguments[6].split(","));
-        int timeoutMs = Integer.parseInt(arguments[3]);
-        // Curator would otherwise adopt the servers' own addresses, and bypass the proxy.
-        CuratorFramework client = timeoutMs == 0 ? CuratorFrameworkFactory.newClient(arguments[0], new RetryNTimes(10, 100))
-                : CuratorFrameworkFactory.builder().connectString(arguments[0]).ensembleTracker(false)
-                        .sessionTimeoutMs(timeoutMs).retryPolicy(new RetryNTimes(10, 100)).build();
-        Jobs jobs = new Jobs(client, options.contains("plain"));
+        CompletableFuture<Jobs> jobs = new CompletableFuture<>();
         new Thread(() -> {
             new BufferedReader(new InputStreamReader(System.in)).lines().forEach(line -> {
                 if (line.contains(" ")) {
-                    new Thread(() -> System.out.println(jobs.run(line.split(" ")))).start();
+                    new Thread(() -> System.out.println(jobs.join().run(line.split(" ")))).start();
                 } else {
                     COMMANDS.add(line);
                 }
             });
             Runtime.getRuntime().halt(0);
         }).start();
-        client.start();
-        client.blockUntilConnected();
+        CuratorFramework client = connect(arguments[0], Integer.parseInt(arguments[3]));
+        jobs.complete(new Jobs(client, options.contains("plain"), arguments[2], witness));
         if (options.contains("latch")) {
             holdLatch(client, path + "-latch");
         }

@@ -1,6 +1,10 @@
 import io.quorate.locks.DistributedLock;
 import io.quorate.locks.Options;
+import io.quorate.locks.PeriodicJob;
 import io.quorate.locks.Work;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardOpenOption;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -16,7 +20,7 @@ import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 
 /** The Java driver's jobs: acquisitions with empty work, on any path. sdk/README.md describes them. */
-record Jobs(CuratorFramework client, boolean isPlain) {
+record Jobs(CuratorFramework client, boolean isPlain, String identity, String witness) {
     private interface Lock {
         void run(Runnable action) throws Exception;
     }
@@ -29,6 +33,7 @@ record Jobs(CuratorFramework client, boolean isPlain) {
                 case "take" -> take(words[1], number);
                 case "cycle" -> cycle(words[1], number);
                 case "crowd" -> crowd(words[1], number);
+                case "period" -> period(words[1], number);
                 default -> throw new IllegalArgumentException("unknown job");
             };
         } catch (Exception error) {
@@ -64,6 +69,12 @@ record Jobs(CuratorFramework client, boolean isPlain) {
     private String take(String path, int waitMs) throws Exception {
         lock(path, waitMs).run(() -> { });
         return "";
+    }
+
+    private String period(String path, int seconds) throws Exception {
+        PeriodicJob job = new PeriodicJob(client, path, Options.DEFAULT.withIdentity(identity));
+        return job.runOnce(Duration.ofSeconds(seconds), run -> Files.writeString(Path.of(witness + ".periods"),
+                identity + " " + run.period() + "\n", StandardOpenOption.CREATE, StandardOpenOption.APPEND)) ? "ran" : "skipped";
     }
 
     private String cycle(String path, int durationMs) throws Exception {

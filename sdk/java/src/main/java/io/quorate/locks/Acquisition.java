@@ -19,21 +19,36 @@ final class Acquisition {
     private final Session session;
     private final Wait wait;
     private final boolean mustComplete;
+    private Runnable beforeRelease = () -> { };
+    private String holder;
 
     /** If {@code mustComplete}, work that returns after it has seen the stop signal counts as stopped. */
     Acquisition(Target target, long limitNs, boolean mustComplete) {
+        this(target, new Wait(Session.of(target.client), limitNs), mustComplete);
+    }
+
+    Acquisition(Target target, Wait wait, boolean mustComplete) {
         this.target = target;
         this.mustComplete = mustComplete;
         session = Session.of(target.client);
-        wait = new Wait(session, limitNs);
+        this.wait = wait;
         tenure = new Tenure(target, session, wait::cancel);
     }
 
-    /** Returns false if the lock was not acquired within the limit. */
+    /** Sets a step that runs after the work and its tasks have ended, when the result is known. */
+    void beforeRelease(Runnable step) {
+        beforeRelease = step;
+    }
+
+    /** Returns the path of the holder's znode, once the work has started. */
+    String holder() {
+        return holder;
+    }
+
+    /** Returns false if the lock stayed taken until the limit. */
     boolean run(Work work) throws Exception {
-        if (Transport.isEventThread(session)) {
-            refuse(Code.OPERATIONTIMEOUT, "this is the client's event thread, which must deliver the responses; "
-                    + "run this listener or watcher on an executor");
+        if (session.isEventThread()) {
+            refuseEventThread();
             return false;
         }
         if (wait.limitNs == Wait.FOREVER && tenure.isReentrant()) {
@@ -45,16 +60,18 @@ final class Acquisition {
         try {
             tenure.enter();
             Place place = contender.acquire();
+            holder = place.node();
             watch = new HolderWatch(place, tenure);
             tenure.run(place.token, place.owner, work);
             if (mustComplete) {
                 tenure.requireCompletion();
             }
+            tenure.end();
+            beforeRelease.run();
         } catch (Wait.Over over) {
             tenure.refuseIfStopped();
-            if (!wait.isBlocked) {
-                refuse(Code.CONNECTIONLOSS,
-                        "no server completed the attempt within the session timeout; check " + session.servers());
+            if (!over.isTaken) {
+                throw session.unavailable("cannot acquire " + target.path);
             }
             return false;
         } finally {
@@ -68,14 +85,15 @@ final class Acquisition {
         return true;
     }
 
-    /** Reports an obstacle other than a holder. A timed wait only logs it, because programs rely on its returning false. */
-    private void refuse(Code code, String reason) throws KeeperException {
-        String message = target.path + ": " + reason;
+    /** A timed wait only logs this, because programs rely on its returning false. */
+    private void refuseEventThread() throws KeeperException {
+        String message = target.path + ": this is the client's event thread, which must deliver the responses; "
+                + "run this listener or watcher on an executor";
         if (wait.limitNs == Wait.FOREVER) {
             throw new IllegalStateException("cannot acquire " + message);
         }
         if (wait.limitNs == 0) {
-            throw KeeperException.create(code, message);
+            throw KeeperException.create(Code.OPERATIONTIMEOUT, message);
         }
         Tenure.LOG.warn("cannot acquire {}", message);
     }

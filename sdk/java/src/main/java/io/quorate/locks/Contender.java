@@ -104,9 +104,7 @@ final class Contender {
 
     /** A full local queue does not prove that the lock is taken, because its first waiters may still be connecting. */
     private void awaitAdmission() throws Exception {
-        // Programs take a single try's false to mean that another instance does the work, which needs a connection to know.
-        boolean mayRefuse = wait.limitNs > 0 || session.isConnected();
-        wait.isBlocked = wait.limitNs == Wait.FOREVER || mayRefuse && session.queues.isContended(ticket);
+        wait.isBlocked = wait.limitNs == Wait.FOREVER || session.queues.isContended(ticket);
         wait.until(() -> ticket.isAdmitted, wait.isBlocked ? Wait.FOREVER : Session.RETRY_NS);
     }
 

@@ -37,10 +37,9 @@ public final class DistributedLock implements AutoCloseable {
 
     /**
      * Like {@link #run}, but waits at most {@code limit} for other holders. {@link Duration#ZERO} tries once.
-     * Reaching a server can take up to one session timeout, whatever the limit. If that fails, a single try throws
-     * {@code ConnectionLossException}, and a timed wait logs the reason and returns false.
      *
-     * @return false if the lock was not acquired, so that the work did not start
+     * @return false if the lock stayed taken, so that the work did not start
+     * @throws LockException.Unavailable if the ensemble does not answer, after the limit or one session timeout if that is longer
      */
     public boolean tryRun(Duration limit, Work work) throws Exception {
         return calls.run(new Acquisition(target, nanoseconds(limit), true), work);

@@ -1,5 +1,6 @@
 package io.quorate.locks;
 
+import io.quorate.locks.Silence.Link;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -50,14 +51,15 @@ final class Failover {
         Object socket = transport.socket();
         long received = transport.received();
         boolean isWaiting = session.isHeartbeatPending();
-        boolean isQuiet = isWaiting && socket != null && socket == lastSocket && received == lastReceived;
+        boolean isQuiet = armed.get() > 0 && isWaiting && socket != null && socket == lastSocket && received == lastReceived;
+        Link link = !isQuiet ? Link.ACTIVE : transport.handle.getState().isConnected() ? Link.SILENT : Link.HANDSHAKE;
         lastSocket = socket;
         lastReceived = received;
         if (!isWaiting) {
             silence.confirm();
         }
         Probe last = probe;
-        Silence.Step step = silence.next(Clock.now(), session.timeoutNs(), isQuiet, armed.get() > 0,
+        Silence.Step step = silence.next(Clock.now(), session.timeoutNs(), link,
                 last == null ? Silence.Answers.NONE : last.answers());
         if (step != Silence.Step.WAIT && last != null) {
             last.close();

@@ -97,7 +97,7 @@ final class Layout {
         return head.endsWith(word) && (at == 0 || word.startsWith("_") || !Character.isLetter(head.charAt(at - 1)));
     }
 
-    private static boolean hasMark(String name) {
+    static boolean hasMark(String name) {
         boolean isMarked = name.startsWith("_c_") && name.startsWith("-", MARK_LENGTH - 1);
         for (int at = 3; isMarked && at < MARK_LENGTH - 1; at++) {
             isMarked = isDigit(name.charAt(at)) || name.charAt(at) >= 'a' && name.charAt(at) <= 'f';

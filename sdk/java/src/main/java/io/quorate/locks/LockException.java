@@ -17,6 +17,15 @@ public class LockException extends Exception {
         }
     }
 
+    /** The ensemble did not answer in time, so it is unknown whether the lock is taken. */
+    public static final class Unavailable extends LockException {
+        private static final long serialVersionUID = 1;
+
+        Unavailable(String message) {
+            super(message, null);
+        }
+    }
+
     /** The stop signal ended the work early. */
     public static class Stopped extends LockException {
         private static final long serialVersionUID = 1;

@@ -138,6 +138,15 @@ final class LockRecord {
         return new LockRecord(recipe, changed, version, mzxid);
     }
 
+    /** Marks the holder as killed, for the lock's history. */
+    LockRecord killed() {
+        JsonObject changed = fields.deepCopy();
+        JsonElement tenure = changed.get("tenure");
+        boolean isCurrent = tenure instanceof JsonObject && text(tenure.getAsJsonObject(), "node").equals(holder());
+        (isCurrent ? tenure.getAsJsonObject() : addTenure(changed, holder())).addProperty("cause", "killed");
+        return new LockRecord(recipe, changed, version, mzxid);
+    }
+
     /** Releases {@code token}, and names the next holder, whose token is the zxid of the write. */
     LockRecord handedOver(long token, String node, String identity, long timeoutNs) {
         LockRecord next = granted(node, identity, timeoutNs, 0);

@@ -1,6 +1,6 @@
 package io.quorate.locks;
 
-/** The options of a lock or an election. Instances are immutable. */
+/** The options of a lock, an election or a job. Instances are immutable. */
 public final class Options {
     /** The default options. */
     public static final Options DEFAULT = new Options("", Naming.DEFAULT, true, false, true);
@@ -62,7 +62,7 @@ public final class Options {
     /**
      * Creates a missing lock as a container, which the servers delete when it is idle. Tokens keep increasing.
      * Do not use this if a contender has a lock delay, if the znode's ACL is changed later, or if kazoo shares the lock.
-     * An election rejects it.
+     * Elections and jobs reject it.
      */
     public Options withDeleteWhenIdle() {
         return new Options(identity, naming, mustExit, true, leavesSilentServer);

@@ -4,7 +4,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.io.IOException;
-import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.Proxy;
 import java.net.Socket;
@@ -15,6 +14,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
+import javax.net.ssl.SSLParameters;
+import javax.net.ssl.SSLSocket;
 import org.apache.zookeeper.client.ConnectStringParser;
 import org.apache.zookeeper.client.ZKClientConfig;
 import org.apache.zookeeper.common.ClientX509Util;
@@ -24,6 +25,8 @@ import org.apache.zookeeper.common.X509Exception;
 final class Probe {
     /** Each address takes a thread. A larger list is sampled. */
     private static final int OTHERS_MAX = 16;
+    /** The probes of a lone address, which may be a balancer. */
+    private static final int BALANCED_PROBES = 3;
     private static final int REPLY_BYTES = 4096;
 
     final InetSocketAddress current;
@@ -33,9 +36,9 @@ final class Probe {
     private final CompletableFuture<Void> closed = new CompletableFuture<>();
     private final AtomicInteger others = new AtomicInteger();
     private final AtomicReference<InetSocketAddress> other = new AtomicReference<>();
-    private volatile boolean isCurrentSilent;
+    private volatile boolean hasCurrentAnswered;
 
-    private enum Outcome { SERVING, CLOSED, UNAVAILABLE }
+    private enum Outcome { SERVING, STANDALONE, CLOSED, UNAVAILABLE }
 
     Probe(InetSocketAddress current, ZKClientConfig config, long timeoutNs) {
         this.current = current;
@@ -46,14 +49,35 @@ final class Probe {
     void start(String connectString) {
         List<InetSocketAddress> listed = new ConnectStringParser(connectString).getServerAddresses();
         Collections.shuffle(listed);
-        listed.stream().limit(OTHERS_MAX).forEach(server -> Session.THREADS.execute(() -> resolve(server)));
+        CompletableFuture<?>[] lookups = listed.stream().limit(OTHERS_MAX)
+                .map(server -> CompletableFuture.runAsync(() -> resolve(server), Session.THREADS))
+                .toArray(CompletableFuture<?>[]::new);
+        CompletableFuture.allOf(lookups).thenRun(() -> {
+            for (int count = 0; count < BALANCED_PROBES && others.get() == 0; count++) {
+                Session.THREADS.execute(this::askBalancer);
+            }
+        });
+    }
+
+    /** Describes the response of one server, or the reason for its absence, for an error message. */
+    static String explain(InetSocketAddress address, ZKClientConfig config, int timeoutMs, CompletableFuture<Void> closed) {
+        Socket socket = new Socket(Proxy.NO_PROXY);
+        closed.thenRun(() -> discard(socket));
+        try {
+            String reply = send(socket, address, config, timeoutMs, true);
+            if (reply.isEmpty()) {
+                return "the server has closed the connection: it may require TLS, or have too many clients";
+            }
+            return hasNoQuorum(reply) ? "the server has no quorum" : "the server responds, but has granted no session";
+        } catch (IOException | X509Exception error) {
+            return error.toString();
+        } finally {
+            discard(socket);
+        }
     }
 
     Silence.Answers answers() {
-        if (other() == null) {
-            return Silence.Answers.NONE;
-        }
-        return isCurrentSilent ? Silence.Answers.ONLY_OTHER : Silence.Answers.CURRENT;
+        return hasCurrentAnswered ? Silence.Answers.CURRENT : other() != null ? Silence.Answers.OTHER : Silence.Answers.NONE;
     }
 
     /** Returns the first other server that has answered, or null. */
@@ -67,8 +91,7 @@ final class Probe {
 
     private void resolve(InetSocketAddress server) {
         try {
-            for (InetAddress host : InetAddress.getAllByName(server.getHostString())) {
-                InetSocketAddress address = new InetSocketAddress(host, server.getPort());
+            for (InetSocketAddress address : Addresses.resolve(server)) {
                 int count = address.equals(current) ? 0 : others.incrementAndGet();
                 if (count == 1) {
                     Session.THREADS.execute(this::askCurrent);
@@ -84,14 +107,24 @@ final class Probe {
 
     /** A server that closes the probe, for example because of maxClientCnxns, is not silent. */
     private void askCurrent() {
-        isCurrentSilent = true;
-        isCurrentSilent = ask(current) == Outcome.UNAVAILABLE;
+        hasCurrentAnswered = ask(current) != Outcome.UNAVAILABLE;
+    }
+
+    /** A standalone server is the current one, so a new connection would gain nothing. */
+    private void askBalancer() {
+        Outcome outcome = ask(current);
+        if (outcome == Outcome.STANDALONE) {
+            hasCurrentAnswered = true;
+        } else if (outcome == Outcome.SERVING) {
+            other.set(current);
+        }
     }
 
     /** Repeats the command, because a server does not serve during an election. */
     private void askOther(InetSocketAddress address) {
         for (int attempt = 0; attempt < 4 && !closed.isDone() && other() == null; attempt++) {
-            if (ask(address) == Outcome.SERVING) {
+            Outcome outcome = ask(address);
+            if (outcome == Outcome.SERVING || outcome == Outcome.STANDALONE) {
                 other.compareAndSet(null, address);
             } else {
                 LockSupport.parkNanos(MILLISECONDS.toNanos(timeoutMs) / 32);
@@ -103,17 +136,14 @@ final class Probe {
         Socket socket = new Socket(Proxy.NO_PROXY);
         closed.thenRun(() -> discard(socket));
         try {
-            socket.connect(address, timeoutMs);
-            socket.setSoTimeout(timeoutMs);
-            Socket stream = config.getBoolean(ZKClientConfig.SECURE_CLIENT) ? secure(socket, address) : socket;
-            stream.getOutputStream().write("srvr".getBytes(UTF_8));
-            String reply = new String(stream.getInputStream().readNBytes(REPLY_BYTES), UTF_8);
+            String reply = send(socket, address, config, timeoutMs, false);
             if (reply.isEmpty()) {
                 return Outcome.CLOSED;
             }
-            boolean hasNoQuorum = reply.contains("not currently serving") || reply.contains("Mode: read-only")
-                    || reply.contains("Leader: unknown");
-            return hasNoQuorum ? Outcome.UNAVAILABLE : Outcome.SERVING;
+            if (hasNoQuorum(reply)) {
+                return Outcome.UNAVAILABLE;
+            }
+            return reply.contains("Mode: standalone") ? Outcome.STANDALONE : Outcome.SERVING;
         } catch (IOException | X509Exception error) {
             Tenure.LOG.debug("the probe of {} has failed: {}", address, error.toString());
             return socket.isConnected() ? Outcome.CLOSED : Outcome.UNAVAILABLE;
@@ -122,10 +152,30 @@ final class Probe {
         }
     }
 
-    private Socket secure(Socket socket, InetSocketAddress address) throws IOException, X509Exception {
+    private static boolean hasNoQuorum(String reply) {
+        return reply.contains("not currently serving") || reply.contains("Mode: read-only") || reply.contains("Leader: unknown");
+    }
+
+    private static String send(Socket socket, InetSocketAddress address, ZKClientConfig config, int timeoutMs,
+            boolean checksName) throws IOException, X509Exception {
+        socket.connect(address, timeoutMs);
+        socket.setSoTimeout(timeoutMs);
+        Socket stream = config.getBoolean(ZKClientConfig.SECURE_CLIENT) ? secure(socket, address, config, checksName) : socket;
+        stream.getOutputStream().write("srvr".getBytes(UTF_8));
+        return new String(stream.getInputStream().readNBytes(REPLY_BYTES), UTF_8);
+    }
+
+    private static Socket secure(Socket socket, InetSocketAddress address, ZKClientConfig config, boolean checksName)
+            throws IOException, X509Exception {
         try (ClientX509Util tls = new ClientX509Util()) {
-            return tls.createSSLContext(config).getSocketFactory()
+            SSLSocket stream = (SSLSocket) tls.createSSLContext(config).getSocketFactory()
                     .createSocket(socket, address.getHostString(), address.getPort(), true);
+            if (checksName) {
+                SSLParameters parameters = stream.getSSLParameters();
+                parameters.setEndpointIdentificationAlgorithm("HTTPS");
+                stream.setSSLParameters(parameters);
+            }
+            return stream;
         }
     }
 

@@ -87,6 +87,13 @@ final class Requests {
         return response;
     }
 
+    /** Yields the thread that delivers the responses. The client answers an empty transaction without a server. */
+    static CompletableFuture<Thread> eventThread(ZooKeeper handle) {
+        CompletableFuture<Thread> thread = new CompletableFuture<>();
+        handle.multi(List.of(), (code, at, context, results) -> thread.complete(Thread.currentThread()), null);
+        return thread;
+    }
+
     private static <T> void complete(CompletableFuture<T> response, int code, String path, T value) {
         if (code == 0) {
             response.complete(value);

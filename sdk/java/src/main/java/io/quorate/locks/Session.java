@@ -7,6 +7,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
@@ -59,7 +60,9 @@ final class Session {
     /** Heartbeats that were answered since the last failure. */
     private volatile long streak;
     private volatile boolean isHeartbeatPending;
+    private volatile long answeredAt = Clock.now();
     private volatile ZooKeeper lastHandle;
+    private volatile CompletableFuture<Thread> eventThread;
 
     private Session(CuratorFramework client) {
         this.client = client;
@@ -82,7 +85,10 @@ final class Session {
         try {
             ZooKeeper handle = client.getZookeeperClient().getZooKeeper();
             if (handle != null) {
-                lastHandle = handle;
+                if (handle != lastHandle) {
+                    eventThread = Requests.eventThread(handle);
+                    lastHandle = handle;
+                }
                 return handle;
             }
         } catch (Exception error) {
@@ -94,6 +100,21 @@ final class Session {
     /** Returns the last result of {@link #handle}, which can block while Curator replaces a session. */
     ZooKeeper lastHandle() {
         return lastHandle;
+    }
+
+    /** Returns true on the thread that delivers this client's responses. */
+    boolean isEventThread() {
+        Thread current = Thread.currentThread();
+        if (!current.getClass().getName().endsWith("ClientCnxn$EventThread")) {
+            return false;
+        }
+        try {
+            handle();
+        } catch (KeeperException error) {
+            return false;
+        }
+        // The event thread cannot identify itself while it is in this call.
+        return eventThread.copy().completeOnTimeout(current, Wait.POLL_NS, NANOSECONDS).join() == current;
     }
 
     String servers() {
@@ -129,6 +150,15 @@ final class Session {
 
     boolean isConnected() {
         return client.getZookeeperClient().isConnected();
+    }
+
+    /** Returns true if no heartbeat has been answered for half the timeout, in which at least three are due. */
+    boolean isSilent() {
+        return Clock.now() - answeredAt >= timeoutNs() / 2;
+    }
+
+    LockException unavailable(String what) {
+        return new LockException.Unavailable(what + ": the ensemble has not answered in time; check " + servers());
     }
 
     boolean isSteady() {
@@ -233,6 +263,7 @@ final class Session {
             }
         }
         long answered = Clock.now();
+        answeredAt = answered;
         long negotiatedNs = handle.getSessionTimeout() * 1_000_000L;
         if (negotiatedNs <= 0) {
             return RETRY_NS;

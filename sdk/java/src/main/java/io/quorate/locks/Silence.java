@@ -7,13 +7,17 @@ package io.quorate.locks;
 final class Silence {
     enum Step { REST, PROBE, WAIT, LEAVE }
 
-    /** What the current round of probes has found. */
-    enum Answers { NONE, CURRENT, ONLY_OTHER }
+    /** The state of the connection. {@code ACTIVE} includes having no lock, and expecting no response. */
+    enum Link { ACTIVE, HANDSHAKE, SILENT }
+
+    /** Which server has answered in the current round of probes. {@code CURRENT} takes precedence. */
+    enum Answers { NONE, CURRENT, OTHER }
 
     private static final long UNSET = Long.MIN_VALUE;
+    private static final int DOUBLINGS_MAX = 4;
 
     private long lastTick = Clock.NEVER;
-    private long quietSince;
+    private long quietSince = UNSET;
     private long probedAt = UNSET;
     private long otherAnsweredAt = UNSET;
     private int unconfirmedMoves;
@@ -23,38 +27,39 @@ final class Silence {
         unconfirmedMoves = 0;
     }
 
-    /** {@code isQuiet}: a heartbeat is waiting, and the same socket has received nothing since the last call. */
-    Step next(long now, long timeout, boolean isQuiet, boolean isArmed, Answers answers) {
-        boolean wasPaused = now - lastTick > timeout / 8;
+    Step next(long now, long timeout, Link link, Answers answers) {
         if (now - lastTick > timeout / 16) {
             // After even a short pause of this process, the current server's answer may be unread.
             otherAnsweredAt = UNSET;
         }
         lastTick = now;
-        if (!isQuiet || wasPaused) {
+        if (link == Link.ACTIVE || quietSince == UNSET) {
             quietSince = now;
-        }
-        long leaveAt = quietSince + (timeout / 4 << unconfirmedMoves);
-        if (!isArmed || now < leaveAt - timeout / 8) {
             probedAt = UNSET;
             return Step.REST;
         }
-        if (probedAt == UNSET || answers != Answers.ONLY_OTHER && now - probedAt >= timeout / 8) {
+        long patience = timeout / (link == Link.HANDSHAKE ? 16 : 4) << Math.min(unconfirmedMoves / 2, DOUBLINGS_MAX);
+        if (now - quietSince < patience / 2) {
+            return Step.WAIT;
+        }
+        if (probedAt == UNSET || answers != Answers.OTHER && now - probedAt >= timeout / 8) {
             probedAt = now;
             otherAnsweredAt = UNSET;
             return Step.PROBE;
         }
-        if (answers != Answers.ONLY_OTHER) {
+        if (answers != Answers.OTHER) {
+            otherAnsweredAt = UNSET;
             return Step.WAIT;
         }
         if (otherAnsweredAt == UNSET) {
             otherAnsweredAt = now;
         }
-        if (now < leaveAt || now - otherAnsweredAt < timeout / 16) {
+        if (now - quietSince < patience || now - otherAnsweredAt < patience / 4) {
             return Step.WAIT;
         }
-        unconfirmedMoves = Math.min(unconfirmedMoves + 1, 2);
+        unconfirmedMoves++;
         quietSince = now;
+        probedAt = UNSET;
         return Step.LEAVE;
     }
 }

@@ -12,7 +12,7 @@ import org.apache.curator.utils.ZKPaths;
 import org.apache.zookeeper.data.ACL;
 import org.apache.zookeeper.proto.CreateRequest;
 
-/** A lock or election, and the options with which this process contends for it. */
+/** A lock, election or job, and the options with which this process contends for it. */
 final class Target {
     final CuratorFramework client;
     /** Includes the client's namespace. */
@@ -30,8 +30,8 @@ final class Target {
         if (PathUtils.validatePath(path).equals("/")) {
             throw new IllegalArgumentException("/ is not a valid lock path: use a path such as /locks/report");
         }
-        if (options.deletesWhenIdle && recipe.equals(Layout.ELECTION)) {
-            throw new IllegalArgumentException("withDeleteWhenIdle applies only to locks: omit it for the election " + path);
+        if (options.deletesWhenIdle && !recipe.equals(Layout.LOCK)) {
+            throw new IllegalArgumentException("withDeleteWhenIdle applies only to locks: omit it for " + path);
         }
         String namespace = client.getNamespace();
         this.client = client;

@@ -22,6 +22,7 @@ final class Tenure implements Lease, Reservable {
     static final String RELEASED = "released";
     static final String UNCONFIRMED = "unconfirmed";
     static final String SHUT_DOWN = "shut_down";
+    static final String FAILED = "failed";
 
     /** The innermost lock under which this thread works. */
     private static final ThreadLocal<Tenure> CURRENT = new ThreadLocal<>();
@@ -42,6 +43,7 @@ final class Tenure implements Lease, Reservable {
     private final Set<Tenure> nested = new HashSet<>();
     private final Map<Thread, AtomicBoolean> workers = new HashMap<>();
     private final Map<Object, StopAction> actions = new HashMap<>();
+    private final Deadlines deadlines = new Deadlines(Clock.now());
     /** The work, tasks and stop actions that are running. */
     private int parts;
     private volatile long token;
@@ -56,9 +58,6 @@ final class Tenure implements Lease, Reservable {
     private boolean isEnclosingStopped;
     private boolean hasRunAction;
     private long owner;
-    private long signalledAt;
-    private long supervisedAt = Clock.now();
-    private long lostAt;
     private Throwable failure;
     private boolean hasSignalledFailure;
 
@@ -149,7 +148,7 @@ final class Tenure implements Lease, Reservable {
         if (failure == null) {
             failure = classify(error);
             hasSignalledFailure = !isSignalled;
-            stop(isInterrupt(error) ? SHUT_DOWN : "failed", "the work threw " + error.getClass().getSimpleName());
+            stop(isInterrupt(error) ? SHUT_DOWN : FAILED, "the work threw " + error.getClass().getSimpleName());
         } else if (isLoss(error) && !isLoss(failure) && !(failure instanceof Error)) {
             error.addSuppressed(failure);
             failure = error;
@@ -296,6 +295,16 @@ final class Tenure implements Lease, Reservable {
         return hasStarted;
     }
 
+    /** Returns the work's exception or null, once the work has ended. */
+    Throwable failure() {
+        return failure;
+    }
+
+    /** Returns true if the work threw before any stop signal or interrupt. */
+    boolean hasFailed() {
+        return FAILED.equals(cause);
+    }
+
     boolean isHeld() {
         return !isEnded && loss == null;
     }
@@ -321,7 +330,7 @@ final class Tenure implements Lease, Reservable {
                 return true;
             }
         }
-        return isEnded ? Transport.isEventThread(session) : isExiting();
+        return isEnded ? session.isEventThread() : isExiting();
     }
 
     /** Returns true if the work has called {@code System.exit}, which waits for the shutdown hooks and never returns. */
@@ -365,7 +374,7 @@ final class Tenure implements Lease, Reservable {
                     worker.interrupt();
                 }
             });
-            signalledAt = Clock.now();
+            deadlines.signal(Clock.now());
             cancelWait.run();
             stopNested(newCause, target.path + ": " + newReason);
             if (parts > 0) {
@@ -389,7 +398,7 @@ final class Tenure implements Lease, Reservable {
         synchronized (guard) {
             if (isHeld()) {
                 loss = why;
-                lostAt = Clock.now();
+                deadlines.lose(Clock.now());
                 stop(UNCONFIRMED, why);
                 // Unlike a stop, a loss also applies to locks that the clean-up has taken.
                 stopNested(UNCONFIRMED, target.path + ": " + why);
@@ -406,13 +415,14 @@ final class Tenure implements Lease, Reservable {
             if (isEnded || token == 0) {
                 return;
             }
-            double age = session.age(owner);
             if (session.hasEnded(owner)) {
                 lose(session.isClosed() ? "the Curator client was closed before the work ended" : "the session has ended");
-            } else if (age >= Session.END) {
+                return;
+            }
+            deadlines.advance(Clock.now(), session.timeoutNs(), session.age(owner));
+            if (deadlines.state() == Deadlines.State.LOST) {
                 lose("the session was not confirmed within its timeout");
-                lostAt = Math.min(lostAt, Clock.now() - (long) ((Math.min(age, 2) - Session.END) * session.timeoutNs()));
-            } else if (age >= Session.STOP) {
+            } else if (deadlines.state() == Deadlines.State.STOPPING) {
                 stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout");
             }
         }
@@ -428,13 +438,7 @@ final class Tenure implements Lease, Reservable {
         long timeoutNs = session.timeoutNs();
         synchronized (guard) {
             applyDeadlines();
-            long now = Clock.now();
-            // A gap between checks that exceeds the grace is a pause of the process, and does not count.
-            if (now - supervisedAt > timeoutNs / 4) {
-                signalledAt = Math.min(now, signalledAt + now - supervisedAt);
-            }
-            supervisedAt = now;
-            if (parts == 0 || loss == null || now < Math.max(lostAt + timeoutNs / 24, signalledAt + timeoutNs / 4)) {
+            if (!deadlines.isOverrun(Clock.now(), timeoutNs) || parts == 0) {
                 return;
             }
         }

@@ -11,12 +11,13 @@ import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.zookeeper.ClientCnxnSocketNIO;
-import org.apache.zookeeper.KeeperException;
+import org.apache.zookeeper.Version;
 import org.apache.zookeeper.ZooKeeper;
+import org.apache.zookeeper.common.Time;
 
 /**
  * All access to the private state of ZooKeeper's client, for its NIO and Netty sockets. The client has no API to observe
- * its socket or to choose a server. Only availability depends on this class; the lease does not.
+ * its socket or to end a handshake. Only availability depends on this class; the lease does not.
  */
 final class Transport {
     private static final long LONG_AGO_MS = 1_000_000_000;
@@ -42,17 +43,6 @@ final class Transport {
         packets = (AtomicLong) read(connection, "recvCount");
     }
 
-    /** Returns true on the thread that delivers the responses of this session's client. */
-    static boolean isEventThread(Session session) {
-        Thread thread = Thread.currentThread();
-        try {
-            return thread.getClass().getName().endsWith("ClientCnxn$EventThread")
-                    && read(read(session.handle(), "cnxn"), "eventThread") == thread;
-        } catch (ReflectiveOperationException | KeeperException error) {
-            return false;
-        }
-    }
-
     /** Returns the current socket, which may still be connecting, or null. */
     Object socket() throws ReflectiveOperationException {
         Object pending = connecting == null ? null : connecting.get(connection);
@@ -76,8 +66,12 @@ final class Transport {
 
     /** Makes the client drop the socket, and resume its session at {@code next}. */
     void move(Object current, InetSocketAddress next) throws IOException, ReflectiveOperationException {
-        // The client uses this address once, before it continues with its own list.
-        field(sender, "rwServerAddress").set(sender, next);
+        if (handle instanceof Handle) {
+            ((Handle) handle).servers().prefer(next);
+        } else {
+            // The client uses this address once, before it continues with its own list.
+            field(sender, "rwServerAddress").set(sender, next);
+        }
         if (!(current instanceof SelectionKey)) {
             // Bypasses the TLS handler, which would first wait to flush its closing message.
             ChannelHandlerContext first = ((Channel) current).pipeline().firstContext();
@@ -92,9 +86,9 @@ final class Transport {
         if (channel.isConnected()) {
             channel.shutdownInput();
         } else {
-            // Newer clients expire the session by lastHeard, and count the connect timeout from lastSend instead.
-            String since = find(read(handle, "cnxn"), "expirationTimeout") != null ? "lastSend" : "lastHeard";
-            field(connection, since).setLong(connection, (Long) read(connection, "now") - LONG_AGO_MS);
+            // From 3.9.3, the client expires the session by lastHeard, and counts the connect timeout from lastSend instead.
+            boolean isOlder = Version.getVersion().matches("3\\.([0-8]\\.|9\\.[0-2](?!\\d)).*");
+            field(connection, isOlder ? "lastHeard" : "lastSend").setLong(connection, Time.currentElapsedTime() - LONG_AGO_MS);
         }
         key.selector().wakeup();
     }

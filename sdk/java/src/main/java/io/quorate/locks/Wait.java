@@ -9,7 +9,7 @@ import org.apache.zookeeper.KeeperException;
 /**
  * All waits of one acquisition, on the caller's thread. An interrupt or a cancellation ends each of them immediately.
  *
- * <p>The limit applies while another contender is known to be ahead. Otherwise, the servers get at least one session timeout.
+ * <p>The limit applies while the servers answer and another contender is ahead. Otherwise, they get at least a session timeout.
  */
 final class Wait {
     static final long FOREVER = Long.MAX_VALUE;
@@ -23,20 +23,41 @@ final class Wait {
     private final Session session;
     private final Thread caller = Thread.currentThread();
     private final long start = System.nanoTime();
+    /** An additional condition for waiting, which is polled, or null. */
+    private final BooleanSupplier mayContinue;
     private volatile boolean isCancelled;
 
     /** The time is up, or the acquisition was cancelled. */
     static final class Over extends Exception {
         private static final long serialVersionUID = 1;
 
-        Over() {
+        /** The limit has passed behind another contender, as opposed to in an outage. */
+        final boolean isTaken;
+
+        Over(boolean isTaken) {
             super(null, null, false, false);
+            this.isTaken = isTaken;
         }
     }
 
     Wait(Session session, long limitNs) {
+        this(session, limitNs, null);
+    }
+
+    private Wait(Session session, long limitNs, BooleanSupplier mayContinue) {
         this.session = session;
         this.limitNs = limitNs;
+        this.mayContinue = mayContinue;
+    }
+
+    static Wait asLongAs(Session session, BooleanSupplier condition) {
+        return new Wait(session, FOREVER, condition);
+    }
+
+    /** Waits behind other contenders without a limit, but not for a silent ensemble once {@code outageNs} have passed. */
+    static Wait throughOutage(Session session, long outageNs) {
+        long begun = System.nanoTime();
+        return asLongAs(session, () -> System.nanoTime() - begun < outageNs || !session.isSilent());
     }
 
     void wake() {
@@ -53,11 +74,14 @@ final class Wait {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        long remainingNs = (isBlocked ? limitNs : Math.max(limitNs, session.timeoutNs())) - (System.nanoTime() - start);
-        if (isCancelled || remainingNs <= 0) {
-            throw new Over();
+        boolean isTaken = isBlocked && session.isConnected() && !session.isSilent();
+        long remainingNs = (isTaken ? limitNs : Math.max(limitNs, session.timeoutNs())) - (System.nanoTime() - start);
+        if (isCancelled || remainingNs <= 0 || mayContinue != null && !mayContinue.getAsBoolean()) {
+            throw new Over(isTaken);
         }
-        return remainingNs;
+        // Nothing wakes this thread when the condition changes, or when the servers answer again.
+        boolean mustPoll = mayContinue != null || isBlocked && !isTaken && limitNs != FOREVER;
+        return mustPoll ? Math.min(remainingNs, Session.RETRY_NS) : remainingNs;
     }
 
     /** Returns false if the condition is still false after {@code atMostNs}. Call {@link #wake} after making it true. */

@@ -14,11 +14,11 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.state.ConnectionState;
-import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.client.ZKClientConfig;
 import org.junit.jupiter.api.Test;
@@ -33,6 +33,7 @@ class FailoverTest extends ServerTestBase {
         CompletableFuture<Boolean> nio = spawn(() -> survives("/nio", "NIO", Options.DEFAULT));
         CompletableFuture<Boolean> netty = spawn(() -> survives("/netty", "Netty", Options.DEFAULT));
         CompletableFuture<Boolean> disabled = spawn(() -> survives("/off", "NIO", Options.DEFAULT.withLeaveSilentServer(false)));
+        CompletableFuture<Boolean> connected = spawn(() -> survives("/connected", null, Options.DEFAULT));
         CompletableFuture<Long> handshake = spawn(this::acquireAfterASilentHandshake);
         CompletableFuture<Boolean> crowded = spawn(this::tryBehindDisconnectedWaiters);
         CompletableFuture<Object> nested = spawn(this::releaseAnInnerLockInAPartition);
@@ -40,10 +41,12 @@ class FailoverTest extends ServerTestBase {
         cut.cut();
         DistributedLock unreachable = new DistributedLock(start(builder(cut.connect())), "/lock");
         CompletableFuture<Boolean> timed = spawn(() -> unreachable.tryRun(Duration.ofMillis(1), held -> fail()));
-        assertThrows(KeeperException.ConnectionLossException.class, () -> unreachable.tryRun(Duration.ZERO, held -> fail()));
-        assertEquals(List.of(true, true, false, false), List.of(nio.join(), netty.join(), disabled.join(), timed.join()));
+        assertThrows(LockException.Unavailable.class, () -> unreachable.tryRun(Duration.ZERO, held -> fail()));
+        assertEquals(List.of(true, true, false), List.of(nio.join(), netty.join(), disabled.join()));
+        assertEquals(LockException.Unavailable.class, failureOf(timed).getClass());
+        assertTrue(connected.join());
         assertTrue(handshake.join() > 0);
-        assertEquals(KeeperException.ConnectionLossException.class, failureOf(crowded).getClass());
+        assertEquals(LockException.Unavailable.class, failureOf(crowded).getClass());
         assertEquals(LockException.Stopped.class, failureOf(nested).getClass());
     }
 
@@ -80,14 +83,17 @@ class FailoverTest extends ServerTestBase {
         return new DistributedLock(own, "/handshake").call(Lease::token);
     }
 
+    /** Without a {@code socket}, the client comes from {@link Quorate}. */
     private boolean survives(String path, String socket, Options options) throws Exception {
         QuorateExtension.Link first = quorate.link();
         QuorateExtension.Link second = quorate.link();
         second.cut();
         ZKClientConfig config = new ZKClientConfig();
         config.setProperty(ZKClientConfig.ZOOKEEPER_CLIENT_CNXN_SOCKET, "org.apache.zookeeper.ClientCnxnSocket" + socket);
-        CuratorFramework own = start(builder(first.connect() + "," + second.connect()).sessionTimeoutMs(TIMEOUT_MS)
-                .zkClientConfig(config));
+        String servers = first.connect() + "," + second.connect();
+        CuratorFramework own = socket != null ? start(builder(servers).sessionTimeoutMs(TIMEOUT_MS).zkClientConfig(config))
+                : closeLater(new Quorate.Builder(Map.of()).servers(servers)
+                        .curator(curator -> curator.sessionTimeoutMs(TIMEOUT_MS)).connect());
         return new DistributedLock(own, path, options).call(held -> {
             AtomicBoolean hasMoved = new AtomicBoolean();
             own.getConnectionStateListenable().addListener((same, state) -> hasMoved.set(state == ConnectionState.RECONNECTED));
@@ -108,7 +114,7 @@ class FailoverTest extends ServerTestBase {
                 probe.start(quorate.connect());
                 try (Socket accepted = current.accept()) {
                     accepted.getInputStream().readNBytes(4);
-                    await(() -> probe.answers() == Silence.Answers.ONLY_OTHER);
+                    await(() -> probe.answers() == Silence.Answers.OTHER);
                     accepted.getOutputStream().write(reply.getBytes(UTF_8));
                 }
                 await(() -> probe.answers() == Silence.Answers.CURRENT);

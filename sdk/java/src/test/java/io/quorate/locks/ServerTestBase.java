@@ -50,10 +50,14 @@ abstract class ServerTestBase {
     }
 
     CuratorFramework start(CuratorFrameworkFactory.Builder builder) {
-        CuratorFramework started = builder.build();
-        clients.add(started);
+        CuratorFramework started = closeLater(builder.build());
         started.start();
         return started;
+    }
+
+    CuratorFramework closeLater(CuratorFramework opened) {
+        clients.add(opened);
+        return opened;
     }
 
     /** Its {@code join} ignores the stop signal, like a JDBC call. */

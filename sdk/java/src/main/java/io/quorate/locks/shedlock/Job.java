@@ -7,6 +7,7 @@ import io.quorate.locks.Work;
 import io.quorate.locks.internal.Reservable;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Arrays;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import net.javacrumbs.shedlock.core.ClockProvider;
@@ -68,7 +69,7 @@ final class Job implements Lease {
         while (!isOver) {
             Instant now = ClockProvider.now();
             if (stopAt != null && !now.isBefore(stopAt)) {
-                LOG.warn("signalling the job {} to stop, because of lockAtMostFor or a shutdown", name);
+                LOG.warn("signalling the job {} to stop, because of lockAtMostFor or a call of stop", name);
                 stopAt = null;
                 lock.close();
             }
@@ -108,6 +109,12 @@ final class Job implements Lease {
 
     synchronized boolean wasInterrupted() {
         return isInterrupted;
+    }
+
+    /** Returns true if the job can be expected to finish: it has not been signalled, and has not called System.exit. */
+    synchronized boolean isWorking() {
+        return isRunning && !isInterrupted && Arrays.stream(thread.getStackTrace())
+                .noneMatch(it -> it.getClassName().equals("java.lang.Runtime") && it.getMethodName().equals("exit"));
     }
 
     boolean hasInterruptedCaller() {

@@ -10,6 +10,7 @@ import java.net.URLEncoder;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Deque;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -32,7 +33,7 @@ import org.apache.curator.utils.ZKPaths;
  */
 public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** Spring's default timeout for a shutdown phase. */
-    private static final long CLOSE_SECONDS = 30;
+    private static final int CLOSE_SECONDS = 30;
     /** The running jobs of all providers, latest first. */
     private static final Deque<Job> RUNNING = new ConcurrentLinkedDeque<>();
 
@@ -43,6 +44,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
     /** Each future completes when its job has been unlocked. */
     private final Map<Job, CompletableFuture<Void>> jobs = new ConcurrentHashMap<>();
     private volatile boolean isClosed;
+    private volatile boolean isStopped;
 
     /** Uses {@code /shedlock}, like ShedLock's ZooKeeper provider. */
     public QuorateLockProvider(CuratorFramework client) {
@@ -97,8 +99,11 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
                     isStarted = true;
                     return Optional.of(new Held(configuration, job, reservation));
                 }
-                Job.LOG.warn("skipping the job {}, which was signalled to stop before its start", name);
                 reservation.change(Instant.EPOCH);
+                if (!isClosed) {
+                    // An empty result would mean that another instance runs the job.
+                    job.check();
+                }
             }
             job.release();
             job.released.get();
@@ -113,19 +118,34 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         }
     }
 
-    /** Signals the running jobs to stop, and waits up to 30 seconds for them. Later runs are skipped. */
+    /**
+     * Lets the running jobs finish, so that the client is closed only after them. Later runs are skipped.
+     * A job is still signalled at its {@code lockAtMostFor}, and is awaited for up to 30 seconds after any signal.
+     */
     @Override
     public void close() {
         isClosed = true;
+        Map<Job, CompletableFuture<Void>> others = new HashMap<>(jobs);
+        others.keySet().removeIf(Job::isOwnThread);
+        CompletableFuture<Void> unlocked = CompletableFuture.allOf(others.values().toArray(CompletableFuture<?>[]::new));
+        int secondsLeft = CLOSE_SECONDS;
+        while (secondsLeft > 0 && !unlocked.isDone()) {
+            unlocked.copy().completeOnTimeout(null, 1, SECONDS).join();
+            secondsLeft = others.keySet().stream().anyMatch(Job::isWorking) ? CLOSE_SECONDS : secondsLeft - 1;
+        }
+    }
+
+    /** Like {@link #close}, but first signals the running jobs to stop. */
+    public void stop() {
+        isClosed = true;
+        isStopped = true;
         jobs.keySet().forEach(job -> job.stopAt(Instant.EPOCH));
-        CompletableFuture<?>[] others = jobs.entrySet().stream().filter(it -> !it.getKey().isOwnThread())
-                .map(Map.Entry::getValue).toArray(CompletableFuture<?>[]::new);
-        CompletableFuture.allOf(others).completeOnTimeout(null, CLOSE_SECONDS, SECONDS).join();
+        close();
     }
 
     private void limit(Job job, LockConfiguration configuration) {
         job.stopAt(configuration.getLockAtMostUntil());
-        if (isClosed) {
+        if (isStopped) {
             job.stopAt(Instant.EPOCH);
         }
     }
@@ -173,7 +193,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
             boolean keepsInterrupt = Thread.interrupted()
                     && (!job.hasInterruptedCaller() || RUNNING.stream().anyMatch(Job::hasInterruptedCaller));
             // The signal may only have ended the job's wait for its executor. A shutdown does that with any provider.
-            boolean mayStillRun = job.wasInterrupted() && (!isClosed || error != null);
+            boolean mayStillRun = job.wasInterrupted() && (!isStopped || error != null);
             try {
                 if (!allowsEarlyTakeover && !mayStillRun) {
                     reservation.change(lockConfiguration.getLockAtLeastUntil());

@@ -14,6 +14,8 @@ import java.time.Instant;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import net.javacrumbs.shedlock.core.LockConfiguration;
@@ -140,7 +142,7 @@ class ProviderTest {
         SimpleLock outer = provider.lock(lockConfig("outer")).orElseThrow();
         Lease outerLease = QuorateLockProvider.currentLease();
         SimpleLock inner = overdue();
-        provider.close();
+        provider.stop();
         awaitSignal();
         assertTrue(outerLease.isStopping());
         Thread.currentThread().interrupt();
@@ -163,10 +165,26 @@ class ProviderTest {
     }
 
     @Test
-    void closingSignalsTheJobAndLeavesNoInterruptBehind() {
+    void closingLetsTheJobFinish() {
+        SimpleLock lock = provider.lock(lockConfig("job")).orElseThrow();
+        CompletableFuture<Void> closed = CompletableFuture.runAsync(provider::close);
+        Optional<SimpleLock> other;
+        do {
+            other = provider.lock(lockConfig("other"));
+            other.ifPresent(SimpleLock::unlock);
+        } while (other.isPresent());
+        lock = lock.extend(LONG, Duration.ZERO).orElseThrow();
+        assertThrows(TimeoutException.class, () -> closed.get(200, TimeUnit.MILLISECONDS));
+        assertFalse(QuorateLockProvider.currentLease().isStopping());
+        lock.unlock();
+        closed.join();
+    }
+
+    @Test
+    void stoppingSignalsTheJobAndLeavesNoInterruptBehind() {
         SimpleLock lock = provider.lock(lockConfig("job")).orElseThrow();
         assertTrue(QuorateLockProvider.currentLease().token() > 0);
-        CompletableFuture<Void> closed = CompletableFuture.runAsync(provider::close);
+        CompletableFuture<Void> closed = CompletableFuture.runAsync(provider::stop);
         while (!Thread.currentThread().isInterrupted()) {
             LockSupport.park();
         }

@@ -1,0 +1,116 @@
+package io.quorate.locks;
+
+import io.quorate.locks.JobStatus.State;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.function.BooleanSupplier;
+
+/** One turn at a job's lock: chooses a period, records its start, runs the work, and records the result before the release. */
+final class Attempt {
+    /** Decides under the lock. */
+    interface Choice {
+        /** Returns the period to run, or null. {@code last} is null if the job has never run. */
+        Period of(JobStatus last) throws Exception;
+    }
+
+    final Acquisition acquisition;
+
+    private final Target lock;
+    private final Session session;
+    private final JobRecord record;
+    private JobStatus begun;
+    private long beganNs;
+    private boolean isDone;
+    private Exception unrecorded;
+
+    Attempt(Target lock, Session session, JobRecord record, long outageNs) {
+        this.lock = lock;
+        this.session = session;
+        this.record = record;
+        acquisition = new Acquisition(lock, Wait.throughOutage(session, outageNs), true);
+    }
+
+    boolean hasBegun() {
+        return begun != null;
+    }
+
+    /** Returns true if the work has failed, and the servers have not rejected the record of that. */
+    boolean hasFailed() {
+        return hasBegun() && unrecorded == null && acquisition.tenure.hasFailed();
+    }
+
+    /**
+     * Returns true if this attempt has completed a period.
+     *
+     * @param isPatient whether finished work should still wait for the end of an outage, so that it is not repeated
+     */
+    boolean run(Calls calls, Choice choice, JobWork work, BooleanSupplier isPatient) throws Exception {
+        acquisition.beforeRelease(() -> finish(isPatient));
+        try {
+            calls.run(acquisition, held -> begin(held, choice, work));
+        } catch (LockException.Lost error) {
+            // The fenced write proves that the lock was lost only afterwards.
+            if (!isDone) {
+                throw error;
+            }
+        }
+        if (unrecorded != null) {
+            throw unrecorded;
+        }
+        return isDone;
+    }
+
+    private void begin(Lease held, Choice choice, JobWork work) throws Exception {
+        // The stop signal interrupts this wait.
+        Wait wait = new Wait(session, Wait.FOREVER);
+        JobStatus last = record.read(wait, true);
+        Period period = choice.of(last);
+        if (period != null) {
+            JobStatus status = JobStatus.begin(last, period, lock.identity, held.token(), Instant.now());
+            record.write(wait, acquisition.holder(), status, false);
+            begun = status;
+            beganNs = System.nanoTime();
+            held.check();
+            work.run(new JobRun(held, status));
+        }
+    }
+
+    /** A lost run writes nothing, so that the loss is reported immediately. It then counts like a crash. */
+    private void finish(BooleanSupplier isPatient) {
+        Tenure tenure = acquisition.tenure;
+        if (begun == null || tenure.loss != null) {
+            return;
+        }
+        State outcome = tenure.failure() == null ? State.DONE : tenure.hasFailed() ? State.FAILED : State.STOPPED;
+        Throwable failure = tenure.failure();
+        JobStatus ended = begun.end(outcome, String.valueOf(failure), Duration.ofNanos(System.nanoTime() - beganNs));
+        boolean isInterrupted = Thread.interrupted();
+        try {
+            while (true) {
+                boolean mayOutlastLease = outcome == State.DONE && !isInterrupted;
+                try {
+                    record.write(Wait.asLongAs(session,
+                            () -> tenure.releaseLimitNs() > 0 || mayOutlastLease && isPatient.getAsBoolean()),
+                            acquisition.holder(), ended, true);
+                    isDone = outcome == State.DONE;
+                    return;
+                } catch (InterruptedException error) {
+                    isInterrupted = true;
+                }
+            }
+        } catch (Wait.Over over) {
+            unrecorded = failure != null ? null : new LockException.Unavailable("the period " + begun.period() + " under "
+                    + lock.path + " has finished, but no server has recorded that, so it may run again: check "
+                    + session.servers());
+        } catch (Exception error) {
+            unrecorded = error;
+            if (failure != null) {
+                failure.addSuppressed(error);
+            }
+        } finally {
+            if (isInterrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
+    }
+}

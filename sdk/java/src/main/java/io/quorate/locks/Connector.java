@@ -1,0 +1,166 @@
+package io.quorate.locks;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeoutException;
+import org.apache.curator.framework.AuthInfo;
+import org.apache.curator.framework.CuratorFramework;
+import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.utils.ZookeeperFactory;
+import org.apache.zookeeper.KeeperException;
+import org.apache.zookeeper.Watcher;
+import org.apache.zookeeper.Watcher.Event.KeeperState;
+import org.apache.zookeeper.ZooKeeper;
+import org.apache.zookeeper.client.ConnectStringParser;
+import org.apache.zookeeper.client.ZKClientConfig;
+
+/** Starts one client for {@link Quorate}, and opens each of its sessions. */
+final class Connector implements ZookeeperFactory {
+    /** How long startup waits for the closing of a dead process's session, which then continues in the background. */
+    private static final long TAKEOVER_MS = 1000;
+    private static final long DIAGNOSIS_DELAY_MS = 1000;
+
+    private final CuratorFrameworkFactory.Builder curator;
+    private final String servers;
+    private final int timeoutMs;
+    private final ZKClientConfig config;
+    private final Tls tls;
+    private final List<AuthInfo> identities;
+    private final CompletableFuture<Void> ended = new CompletableFuture<>();
+    private TicketFile ticketFile;
+    private volatile boolean hasLoginFailed;
+    private volatile String cause = "no response";
+
+    Connector(CuratorFrameworkFactory.Builder curator, Map<String, String> variables) throws IOException {
+        this.curator = curator;
+        servers = curator.getEnsembleProvider().getConnectionString();
+        timeoutMs = curator.getSessionTimeoutMs();
+        config = curator.getZkClientConfig() != null ? curator.getZkClientConfig() : new ZKClientConfig();
+        try {
+            if (new ConnectStringParser(servers).getServerAddresses().isEmpty()) {
+                throw new IllegalArgumentException("it names no server");
+            }
+        } catch (IllegalArgumentException error) {
+            throw new IllegalArgumentException("\"" + servers + "\" is not a valid connect string (" + error.getMessage()
+                    + "): use HOST:PORT,HOST:PORT", error);
+        }
+        tls = new Tls(variables);
+        tls.configure(config);
+        Login login = new Login(variables.get("QUORATE_AUTH"));
+        login.configure(config);
+        identities = new ArrayList<>(login.identities);
+        if (curator.getAuthInfos() != null) {
+            identities.addAll(curator.getAuthInfos());
+        }
+    }
+
+    /** {@code ticketPath} may be null. */
+    CuratorFramework connect(Path ticketPath) throws IOException, InterruptedException, LockException {
+        long deadline = System.nanoTime() + MILLISECONDS.toNanos(timeoutMs);
+        CuratorFramework client = curator.authorization(identities).zookeeperFactory(this).build();
+        CompletableFuture<Void> takeover = CompletableFuture.completedFuture(null);
+        if (ticketPath != null) {
+            ticketFile = TicketFile.claim(ticketPath, client);
+            takeover = ticketFile.read().map(old -> CompletableFuture.runAsync(
+                    new Takeover(old, servers, timeoutMs, tls, config, identities), Session.THREADS)).orElse(takeover);
+        }
+        boolean isConnected = false;
+        try {
+            client.start();
+            diagnoseLater(new Servers(servers, tls));
+            awaitSession(client, deadline);
+            takeover.completeOnTimeout(null, TAKEOVER_MS, MILLISECONDS).join();
+            isConnected = true;
+            return client;
+        } finally {
+            ended.complete(null);
+            if (!isConnected) {
+                abandon(client);
+            }
+        }
+    }
+
+    /** Closing waits for the current connection attempt, unless the thread is interrupted. */
+    private static void abandon(CuratorFramework client) {
+        boolean wasInterrupted = Thread.interrupted();
+        Thread.currentThread().interrupt();
+        client.close();
+        if (!wasInterrupted) {
+            Thread.interrupted();
+        }
+    }
+
+    /** A response also proves that the server has accepted the login. */
+    private void awaitSession(CuratorFramework client, long deadline) throws InterruptedException, LockException {
+        while (!hasLoginFailed && System.nanoTime() - deadline < 0) {
+            try {
+                Requests.stat(client.getZookeeperClient().getZooKeeper(), "/").get(deadline - System.nanoTime(), NANOSECONDS);
+                if (!hasLoginFailed) {
+                    return;
+                }
+            } catch (ExecutionException error) {
+                KeeperException.Code code = ((KeeperException) error.getCause()).code();
+                if (code == KeeperException.Code.NOAUTH && !hasLoginFailed) {
+                    return;
+                }
+                hasLoginFailed |= !Requests.isTransient(error.getCause());
+                MILLISECONDS.sleep(10);
+            } catch (TimeoutException error) {
+                break;
+            } catch (InterruptedException error) {
+                throw error;
+            } catch (Exception error) {
+                throw new LockException("cannot start a client for " + servers + ": " + error, error);
+            }
+        }
+        if (hasLoginFailed) {
+            throw new LockException("cannot log in to " + servers + ": check QUORATE_AUTH or the JAAS configuration",
+                    new KeeperException.AuthFailedException());
+        }
+        throw new LockException.Unavailable("cannot connect to " + servers + " within " + timeoutMs + " ms (" + cause
+                + "): check that the servers are running, and the variables QUORATE_SERVER, QUORATE_CA and QUORATE_CERT");
+    }
+
+    /** ZooKeeper's client only logs why it cannot connect, so a slow start is accompanied by probes. */
+    private void diagnoseLater(Servers probed) {
+        CompletableFuture.delayedExecutor(DIAGNOSIS_DELAY_MS, MILLISECONDS, Session.THREADS).execute(() -> {
+            if (!ended.isDone()) {
+                InetSocketAddress address = probed.next(0);
+                diagnoseLater(probed);
+                cause = address + ": " + Probe.explain(address, config, timeoutMs, ended);
+            }
+        });
+    }
+
+    @Override
+    public ZooKeeper newZooKeeper(String connectString, int sessionMs, Watcher watcher, boolean canBeReadOnly)
+            throws IOException {
+        CompletableFuture<ZooKeeper> handle = new CompletableFuture<>();
+        handle.complete(new Handle(connectString, sessionMs, event -> {
+            if (event.getState() == KeeperState.AuthFailed) {
+                hasLoginFailed = true;
+            }
+            // Responses follow this event on the same thread, so the ticket is stored before the session holds a lock.
+            if (ticketFile != null && event.getState() == KeeperState.SyncConnected) {
+                ticketFile.write(handle.join());
+            }
+            watcher.process(event);
+        }, canBeReadOnly, tls, config));
+        return handle.join();
+    }
+
+    @Override
+    public ZooKeeper newZooKeeper(String connectString, int sessionMs, Watcher watcher, boolean canBeReadOnly,
+            ZKClientConfig same) throws IOException {
+        return newZooKeeper(connectString, sessionMs, watcher, canBeReadOnly);
+    }
+}

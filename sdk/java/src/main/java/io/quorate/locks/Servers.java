@@ -1,0 +1,105 @@
+package io.quorate.locks;
+
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import java.net.InetSocketAddress;
+import java.net.UnknownHostException;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicReference;
+import org.apache.zookeeper.client.ConnectStringParser;
+import org.apache.zookeeper.client.HostProvider;
+
+/** Chooses the server for each connection attempt of one session. It resolves names every time, and uses all their addresses. */
+final class Servers implements HostProvider {
+    /** The shortest time between two rounds of attempts. ZooKeeper's client adds up to a second to each reconnection. */
+    private static final long ROUND_NS = 250_000_000;
+    /** The client divides the session timeout among this many attempts, even if one name stands for all servers. */
+    private static final int ATTEMPTS_MIN = 3;
+
+    private final Tls tls;
+    private final AtomicReference<InetSocketAddress> preferred = new AtomicReference<>();
+    /** The addresses that this round has used. */
+    private final Set<InetSocketAddress> tried = Collections.synchronizedSet(new HashSet<>());
+    private volatile List<InetSocketAddress> listed;
+    private volatile InetSocketAddress last;
+    private long roundBegan = System.nanoTime();
+
+    Servers(String connectString, Tls tls) {
+        this.tls = tls;
+        listed = new ConnectStringParser(connectString).getServerAddresses();
+    }
+
+    /** Sets the address of the next attempt. */
+    void prefer(InetSocketAddress address) {
+        preferred.set(address);
+    }
+
+    @Override
+    public int size() {
+        return Math.max(ATTEMPTS_MIN, listed.size());
+    }
+
+    @Override
+    public InetSocketAddress next(long spinDelay) {
+        tls.refresh();
+        InetSocketAddress address = preferred.getAndSet(null);
+        address = address != null ? address : findUntried();
+        if (address == null) {
+            try {
+                NANOSECONDS.sleep(ROUND_NS - (System.nanoTime() - roundBegan));
+            } catch (InterruptedException error) {
+                Tenure.LOG.debug("the pause between connection attempts was interrupted");
+            }
+            roundBegan = System.nanoTime();
+            tried.clear();
+            address = findUntried();
+        }
+        if (address == null) {
+            // The client logs that it cannot resolve the name, and calls again.
+            return listed.get(0);
+        }
+        tried.add(address);
+        last = address;
+        return tls.named(address);
+    }
+
+    private InetSocketAddress findUntried() {
+        for (InetSocketAddress server : shuffled(listed)) {
+            try {
+                for (InetSocketAddress address : shuffled(Addresses.resolve(server))) {
+                    if (!tried.contains(address)) {
+                        return address;
+                    }
+                }
+            } catch (UnknownHostException error) {
+                Tenure.LOG.debug("cannot resolve {}", server, error);
+            }
+        }
+        return null;
+    }
+
+    private static List<InetSocketAddress> shuffled(List<InetSocketAddress> addresses) {
+        List<InetSocketAddress> copy = new ArrayList<>(addresses);
+        Collections.shuffle(copy);
+        return copy;
+    }
+
+    /** Starts a new round, in which the current server comes last. */
+    @Override
+    public void onConnected() {
+        tried.clear();
+        tried.add(last);
+    }
+
+    /** The new list applies from the next connection. */
+    @Override
+    public boolean updateServerList(Collection<InetSocketAddress> servers, InetSocketAddress current) {
+        listed = List.copyOf(servers);
+        return false;
+    }
+}
