@@ -6,7 +6,7 @@ import threading
 import anyio
 import pytest
 from quorate_locks import Election, Lock, LockLost, Stopped
-from support import LIMIT_S, record, revoke, take, wait_for_children, wait_until
+from support import LIMIT_S, record, revoke, take, wait_for_children
 
 
 def test_a_blocked_callback_delays_only_the_release(client, path, spawn):
@@ -165,16 +165,19 @@ def test_anyios_cancellation_reaches_a_thread_and_is_not_repeated(client, path):
 
 def test_a_thread_that_obeys_the_signal_logs_no_error(client, path, caplog):
     """Python 3.14 logs the exception of a shielded future."""
-    lock = Lock(client, path)
+    lock, is_cancelled = Lock(client, path), threading.Event()
 
-    def blocking(lease, task):
+    def blocking(lease):
         lock.shutdown()
-        wait_until(task.cancelling)
+        is_cancelled.wait(LIMIT_S)
         lease.check()
 
     async def main():
         async with lock.hold() as lease:
-            await lease.to_thread(blocking, lease, asyncio.current_task())
+            try:
+                await lease.to_thread(blocking, lease)
+            finally:
+                is_cancelled.set()
 
     with pytest.raises(Stopped):
         asyncio.run(main())
