@@ -34,8 +34,7 @@ type contender struct {
 	begun      time.Time
 	limit      time.Duration
 	// obstacle is the current reason why the lock is not granted.
-	obstacle       atomic.Pointer[error]
-	hasSeenAnother bool
+	obstacle atomic.Pointer[error]
 
 	// companion is empty with an explicit naming.
 	mark, name, companion string
@@ -80,6 +79,9 @@ func (c *contender) run() {
 		end()
 	}
 	<-c.ended
+	if c.beforeRelease != nil {
+		c.beforeRelease()
+	}
 	c.leave()
 	if !c.isReplaced {
 		if next := c.line.replace(true); next != nil {
@@ -122,9 +124,6 @@ func (c *contender) acquire() error {
 			c.forget()
 			c.line.isChecked.Store(false)
 		case isTransient(err):
-			if c.hasSeenAnother && c.limit > 0 && c.remaining() <= 0 {
-				return c.refusal(err)
-			}
 			c.obstacle.Store(&err)
 			c.session.await(c.ended, retryPause)
 		case err == errTaken:
@@ -270,7 +269,7 @@ func (c *contender) take(v view, isNew bool) (isGranted bool, err error) {
 		}
 		token = c.record.mzxid
 	}
-	c.granted, c.successor = grant{token, c.owner}, successorIn(v)
+	c.granted, c.successor = grant{token, c.owner, c.node()}, successorIn(v)
 	return c.confirm(c.owner), nil
 }
 
@@ -333,7 +332,6 @@ func (c *contender) find() error {
 // inspect reads before it writes, so that a wrong path stays untouched and a try on a taken lock writes nothing.
 func (c *contender) inspect() error {
 	v, err := c.survey(nil)
-	c.hasSeenAnother = c.hasSeenAnother || len(v.queue) > 0
 	if len(v.queue) == 0 || c.remaining() > 0 {
 		return err
 	}
@@ -349,7 +347,6 @@ func (c *contender) inspect() error {
 
 // waitBehind waits for a change of the nearest contender.
 func (c *contender) waitBehind(nearest child) error {
-	c.hasSeenAnother = true
 	c.obstacle.Store(&errTaken)
 	changed, err := c.session.watch(c.path + "/" + nearest.name)
 	if err == zk.ErrNoNode {
@@ -362,6 +359,10 @@ func (c *contender) waitBehind(nearest child) error {
 	defer expired.Stop()
 	select {
 	case <-expired.C:
+		// A silent watch may mean an outage. A response proves that it does not, and follows any earlier event.
+		if _, err := c.conn.Sync(c.path); err != nil || isClosed(changed) {
+			return err
+		}
 		return errTaken
 	case <-changed:
 	case <-c.ended:

@@ -19,7 +19,11 @@ type Election struct {
 
 // NewElection returns a candidate for the election at path, which is created when it is first used.
 func NewElection(conn *zk.Conn, path string, options ...Option) *Election {
-	return &Election{target: newTarget(conn, path, recipeElection, options)}
+	t := newTarget(conn, path, recipeElection, options)
+	if t.err == nil {
+		t.session.addresses.start(t)
+	}
+	return &Election{target: t}
 }
 
 // Run calls work once for each term, and campaigns again after a stop signal.
@@ -61,8 +65,12 @@ func (e *Election) Run(ctx context.Context, work Work) error {
 	}
 }
 
-// IsLive is the liveness probe. It is false while work outlives its lease, and after Run has failed.
+// IsLive is the liveness probe. It is false while work outlives its lease, and after Run has failed. With a connection from
+// zk.Connect, it is also false while that is stranded on addresses that the servers no longer have.
 func (e *Election) IsLive() bool {
+	if s := e.target.session; s != nil && s.addresses.isStranded.Load() {
+		return false
+	}
 	term := e.tenure.Load()
 	return !e.hasFailed.Load() && (term == nil || !term.isOverdue.Load() || isClosed(term.ended))
 }

@@ -6,51 +6,14 @@ import (
 	"context"
 	"io"
 	"net"
-	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 	"quorate/sdk/go/quoratetest"
 )
-
-// movesIn returns when the rule leaves a server that is silent from time 0, with a timeout of 160.
-func movesIn(change func(*observation)) (moves []time.Duration) {
-	var rule silence
-	for at := time.Duration(0); at < 300; at++ {
-		o := observation{at: at, timeout: 160, isStalled: true, otherServes: true}
-		change(&o)
-		if at = o.at; rule.observe(o) == stepLeave {
-			moves = append(moves, at)
-		}
-	}
-	return moves
-}
-
-func TestOnlyASilentServerIsLeft(t *testing.T) {
-	for _, it := range []struct {
-		why    string
-		change func(*observation)
-		want   []time.Duration
-	}{
-		{"useless moves back off", func(*observation) {}, []time.Duration{40, 80, 131, 222}},
-		{"a confirmation ends the back-off", func(o *observation) { o.confirmedAt = o.at / 90; o.isStalled = o.at < 150 }, []time.Duration{40, 80, 120}},
-		{"bytes arrive", func(o *observation) { o.isStalled = o.at%39 != 0 }, nil},
-		{"no other serves", func(o *observation) { o.otherServes = false }, nil},
-		{"all are slow", func(o *observation) { o.currentResponds = true }, nil},
-		{"all resume", func(o *observation) { o.otherServes, o.currentResponds = o.at > 50, o.at > 58 }, nil},
-		{"this process pauses", func(o *observation) {
-			if o.at == 35 {
-				o.at = 270
-			}
-		}, nil},
-	} {
-		if got := movesIn(it.change); !slices.Equal(got, it.want) {
-			t.Errorf("%s: got %v", it.why, got)
-		}
-	}
-}
 
 func TestProbesAreClassified(t *testing.T) {
 	for reply, want := range map[string]bool{
@@ -66,9 +29,9 @@ func TestProbesAreClassified(t *testing.T) {
 			_, _ = server.Read(make([]byte, 4))
 			_, _ = io.WriteString(server, reply)
 		}()
-		isServing, err := probe(background, func(string, string, time.Duration) (net.Conn, error) { return client, nil }, "", 0)
-		if isServing != want || isClosedByPeer(err) != (reply == "") {
-			t.Errorf("%q: got %v, %v", reply, isServing, err)
+		got, err := probe(background, func(string, string, time.Duration) (net.Conn, error) { return client, nil }, "", 0)
+		if isServing(got) != want || isClosedByPeer(err) != (reply == "") {
+			t.Errorf("%q: got %v, %v", reply, got, err)
 		}
 	}
 }
@@ -77,7 +40,8 @@ func TestPartOfAResponseIsProgress(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err, nil)
 	defer listener.Close()
-	transport := transportOf(connect(t, []string{listener.Addr().String()}))
+	transport, err := privateTransportOf(connect(t, []string{listener.Addr().String()}))
+	check(t, err, nil)
 	server, err := listener.Accept()
 	check(t, err, nil)
 	defer server.Close()
@@ -85,7 +49,7 @@ func TestPartOfAResponseIsProgress(t *testing.T) {
 	before := transport.pending()
 	_, _ = server.Write([]byte{0})
 	eventually(func() bool { return transport.pending() != before })
-	if transport.drop(before, 0) {
+	if transport.leave(before, nil, "") {
 		t.Error("dropped a socket on which bytes arrive")
 	}
 }
@@ -110,7 +74,9 @@ func TestAHolderMovesToTheServerThatAnswers(t *testing.T) {
 	conn, links := connectByLinks(t, 16*time.Second, func(*quoratetest.Link) {})
 	lines, logger := captureLog()
 	check(t, NewLock(conn, "/lock", logger).Run(background, func(ctx context.Context, _ int64) error {
-		hosts := *transportOf(conn).hosts
+		transport, err := privateTransportOf(conn)
+		check(t, err, nil)
+		hosts := *transport.hosts
 		next, _ := hosts.Next()
 		hosts.Next()
 		current, _ := hosts.Next()
@@ -150,4 +116,50 @@ func TestLeavingCanBeSwitchedOff(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestAHolderBehindOneAddressLeavesASilentServer(t *testing.T) {
+	t.Parallel()
+	ensemble := quoratetest.Start(t)
+	for name, open := range map[string]func(*testing.T, string) *zk.Conn{
+		"Connect": func(t *testing.T, address string) *zk.Conn {
+			return mustConnect(t, WithServers(address), WithSessionTimeout(16*time.Second))
+		},
+		"zk.Connect": func(t *testing.T, address string) *zk.Conn {
+			conn, _, err := zk.Connect([]string{address}, 16*time.Second, zk.WithLogInfo(false))
+			check(t, err, nil)
+			t.Cleanup(conn.Close)
+			return conn
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			link := ensemble.Link()
+			var turn atomic.Int64
+			listener := listen(t, "127.0.0.1:0")
+			go relay(listener, func() string { return []string{ensemble.Servers[2], link.Servers[0], ensemble.Servers[1]}[turn.Add(1)%3] })
+			conn := open(t, listener.Addr().String())
+			check(t, NewLock(conn, "/"+name).Run(background, func(ctx context.Context, _ int64) error {
+				link.Freeze()
+				eventually(func() bool { _, err := conn.Sync("/"); return err == nil || ctx.Err() != nil })
+				return ctx.Err()
+			}), nil)
+		})
+	}
+}
+
+func TestASocketKnowsWhetherAResponseIsDue(t *testing.T) {
+	near, far := net.Pipe()
+	defer far.Close()
+	s := &socket{Conn: near, due: 1}
+	event, response := frameOf(xidEvent, int64(0)), frameOf(int32(1), int64(0))
+	for _, next := range append(event, response...) {
+		before := s.pending()
+		if s.follow([]byte{next}); before == (pending{}) || before == s.pending() {
+			t.Fatalf("got %v, then %v", before, s.pending())
+		}
+	}
+	if s.pending() != (pending{}) {
+		t.Error("a response is still due")
+	}
 }

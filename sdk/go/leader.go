@@ -3,7 +3,6 @@ package quorate
 // Reads who leads an election.
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -22,35 +21,9 @@ type Leader struct {
 // Leader returns the current leader, or nil if there is none. It does not campaign, and tries for at most one session timeout.
 // The result can be out of date immediately, so use it for display and routing, and lead only inside Run.
 func (e *Election) Leader(ctx context.Context) (*Leader, error) {
-	t := e.target
-	if t.err != nil {
-		return nil, t.err
-	}
-	if err := cmp.Or(ctx.Err(), t.checkCallback()); err != nil {
-		return nil, err
-	}
-	attempt, cancel := context.WithTimeout(ctx, t.session.timeout())
-	defer cancel()
-	var leader *Leader
-	result := make(chan error, 1)
-	go func() {
-		for attempt.Err() == nil {
-			var err error
-			if leader, err = t.readLeader(); !isTransient(err) || isClosed(t.session.closed) {
-				result <- err
-				return
-			}
-			await(attempt.Done(), retryPause)
-		}
-	}()
-	var err error
-	select {
-	case err = <-result:
-	case <-attempt.Done():
-		err = cmp.Or(ctx.Err(), zk.ErrNoServer)
-	}
+	leader, err := query(ctx, e.target, e.target.readLeader)
 	if err != nil && err != zk.ErrNoNode {
-		return nil, fmt.Errorf("cannot read the leader of %s: %w", t.path, err)
+		return nil, fmt.Errorf("cannot read the leader of %s: %w", e.target.path, err)
 	}
 	return leader, nil
 }

@@ -1,5 +1,5 @@
-// Package quorate provides locks and leader election that stop their work before the lock can pass to another holder.
-// It uses the program's own go-zookeeper connection, and works with Quorate and Apache ZooKeeper.
+// Package quorate provides locks, periodic jobs and leader election that stop their work before the lock can pass to another
+// holder. It uses a go-zookeeper connection, from Connect or the program's own, and works with Quorate and Apache ZooKeeper.
 package quorate
 
 import (
@@ -13,14 +13,18 @@ import (
 
 // Test for these errors with errors.Is. A rejection by the server, or a closed connection, is one of zk's errors.
 var (
-	// ErrNotAcquired means that the lock was not acquired within the time limit, so the work did not start.
+	// ErrNotAcquired means that another contender had the lock until the wait limit, so the work did not start.
 	ErrNotAcquired = errors.New("lock not acquired")
+	// ErrUnavailable means that the ensemble did not respond in time. It does not show that another holder exists.
+	ErrUnavailable = errors.New("ensemble unavailable")
 	// ErrIncompatiblePath means that the path belongs to another recipe, or holds data that a lock would overwrite.
 	ErrIncompatiblePath = errors.New("incompatible path")
 	// ErrStopped is the cause of the work's context after a stop signal from the library.
 	ErrStopped = errors.New("work stopped")
 	// ErrLost means that the lock may have passed to another holder before the work ended. It wraps ErrStopped.
 	ErrLost = fmt.Errorf("%w: lock lost", ErrStopped)
+	// ErrTicketInUse means that a running or paused process owns the ticket file.
+	ErrTicketInUse = errors.New("ticket file in use")
 	// ErrDeadlock means that the call would wait for itself: its goroutine holds the lock, or runs the connection's event callback.
 	ErrDeadlock = errors.New("deadlock")
 )
@@ -47,7 +51,8 @@ func (l *Lock) Run(ctx context.Context, work Work) error {
 }
 
 // TryRun is like Run, but waits at most limit for another holder and then returns ErrNotAcquired. A limit of 0 tries once.
-// The limit does not apply to the work. Reaching a server may take one session timeout, unless ctx ends sooner.
+// The limit does not apply to the work. If the ensemble does not respond, TryRun returns ErrUnavailable after the limit or
+// one session timeout, whichever is longer, unless ctx ends sooner.
 func (l *Lock) TryRun(ctx context.Context, limit time.Duration, work Work) error {
 	return newTenure(ctx, l.target).run(max(limit, 0), work)
 }

@@ -29,6 +29,8 @@ func TestMain(m *testing.M) {
 	kind := os.Getenv("HOLDER")
 	if kind == "" {
 		os.Exit(m.Run())
+	} else if kind == "ticket" {
+		ownTicket()
 	}
 	conn, _, _ := zk.Connect(os.Args[1:], holderTimeout, zk.WithLogInfo(false))
 	options := map[string][]Option{"explicit": {WithExitOnOverrun()}, "opt-out": {WithExitOnOverrun(false)}}[kind]

@@ -113,8 +113,30 @@ func TestADisconnectedTryDoesNotReportAnotherHolder(t *testing.T) {
 	awaitChildren(conn, 1+activeMax)
 	link.Cut()
 	eventually(func() bool { return !lock.target.session.isConnected() })
-	if err := lock.TryRun(background, 0, nil); !errors.Is(err, zk.ErrNoServer) || errors.Is(err, ErrNotAcquired) {
+	once := spawn(func() error { return lock.TryRun(background, 0, nil) })
+	checkUnavailable(t, lock.TryRun(background, time.Millisecond, nil))
+	checkUnavailable(t, <-once)
+}
+
+func checkUnavailable(t *testing.T, err error) {
+	t.Helper()
+	if !errors.Is(err, ErrUnavailable) || !errors.Is(err, zk.ErrNoServer) || errors.Is(err, ErrNotAcquired) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestALimitThatPassesInAnOutageDoesNotReportAnotherHolder(t *testing.T) {
+	t.Parallel()
+	const timeout = 6 * time.Second
+	ensemble := quoratetest.Config{Servers: 1}.Start(t)
+	link, other := ensemble.Link(), connect(t, ensemble.Servers)
+	block(t, other, "lock-")
+	lock, begun := NewLock(mustConnect(t, WithServers(link.Servers...), WithSessionTimeout(timeout)), "/lock"), time.Now()
+	result := spawn(func() error { return lock.TryRun(background, timeout/2, nil) })
+	awaitChildren(other, 2)
+	link.Freeze()
+	if checkUnavailable(t, <-result); time.Since(begun) < timeout {
+		t.Error("the call did not wait for a session timeout")
 	}
 }
 

@@ -3,9 +3,7 @@ package quorate
 // One heartbeat for each connection, which establishes how long its session is certain to live.
 
 import (
-	"errors"
 	"math"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,13 +11,10 @@ import (
 	"github.com/go-zookeeper/zk"
 )
 
-// Parts of the session timeout, counted from the last confirmation. Work starts only if the next one is due before ageStop.
-// After a gap in the heartbeats, that takes a quarter on ZooKeeper.
-const ageStart, ageSteadyStart, ageStop, ageEnd = 3.0 / 8, 5.0 / 8, 2.0 / 3, 11.0 / 12
-
 const (
-	retryPause = 100 * time.Millisecond
-	never      = time.Duration(math.MinInt64 / 2)
+	defaultTimeout = 10 * time.Second
+	retryPause     = 100 * time.Millisecond
+	never          = time.Duration(math.MinInt64 / 2)
 )
 
 var (
@@ -28,45 +23,19 @@ var (
 	sessions = map[*zk.Conn]*session{}
 )
 
-type beat struct{ sent, answered time.Duration }
-
-// evidence derives confirmations from answered heartbeats: the leader heard from the session id at time at, or later.
-type evidence struct {
-	id                        int64
-	at, timeout, processStart time.Duration
-	beats                     []beat
-}
-
-func (e *evidence) add(id int64, timeout time.Duration, last beat, isQuorate bool) {
-	if id != e.id {
-		// The leader took part in the session's handshake, which this process sent.
-		e.id, e.at, e.timeout, e.beats = id, e.processStart, timeout, nil
-	}
-	e.timeout = min(e.timeout, timeout)
-	if isQuorate {
-		e.at = last.sent
-	}
-	// A ZooKeeper follower reports its sessions to the leader every half tick, at most a quarter of the timeout.
-	for _, earlier := range e.beats {
-		if earlier.answered <= last.sent-e.timeout/4 {
-			e.at = max(e.at, earlier.sent)
-		}
-	}
-	e.beats = append(e.beats[max(0, len(e.beats)-7):], last)
-}
-
 // session follows a connection through all of its sessions. The heartbeat ends when the connection is closed.
 type session struct {
-	conn         *zk.Conn
-	negotiatedMs *int32
-	closed       chan struct{}
-	hurry        chan struct{}
+	conn      *zk.Conn
+	transport transport
+	closed    <-chan struct{}
+	hurry     chan struct{}
 	// streak counts the heartbeats that were answered since the last failure.
 	streak atomic.Int64
 	// watches has a channel for each znode that a waiter watches.
 	watches     sync.Map
 	lines       lines
 	failover    failover
+	addresses   addressWatch
 	hasCallback bool
 
 	mutex    sync.Mutex
@@ -83,42 +52,25 @@ func sessionOf(conn *zk.Conn) (*session, error) {
 	if s := sessions[conn]; s != nil {
 		return s, nil
 	}
-	// go-zookeeper exports neither the negotiated timeout nor whether Close was called.
-	negotiatedMs, closed := private[int32](conn, "sessionTimeoutMs"), private[chan struct{}](conn, "shouldQuit")
-	if negotiatedMs == nil || closed == nil {
-		return nil, errors.New("cannot obtain the negotiated session timeout: pass a connection of go-zookeeper v1.0.4")
+	transport, err := privateTransportOf(conn)
+	if err != nil {
+		return nil, err
 	}
-	s := &session{conn: conn, negotiatedMs: negotiatedMs, closed: *closed, hurry: make(chan struct{}, 1), beaten: make(chan struct{})}
-	// Until a server has reported the timeout, this one only limits waits.
-	s.evidence = evidence{timeout: 10 * time.Second, processStart: processStart()}
+	return startSession(conn, transport, defaultTimeout), nil
+}
+
+// startSession needs the registry's mutex. The timeout only limits waits, until a server has reported the actual one.
+func startSession(conn *zk.Conn, transport transport, timeout time.Duration) *session {
+	s := &session{conn: conn, transport: transport, closed: transport.closed(), hurry: make(chan struct{}, 1), beaten: make(chan struct{})}
+	s.evidence = evidence{timeout: timeout, processStart: processStart()}
 	s.identities = map[string]string{}
 	s.lines = lines{used: map[lineKey]*line{}, idle: map[lineKey]*line{}}
 	s.failover = failover{session: s, armed: make(chan struct{}, 1)}
-	callback := private[zk.EventCallback](conn, "eventCallback")
-	s.hasCallback = callback != nil && *callback != nil
+	s.hasCallback = isSet(conn, "eventCallback")
 	sessions[conn] = s
 	go s.failover.run()
 	go s.beat()
-	return s, nil
-}
-
-func private[T any](conn *zk.Conn, name string) *T {
-	if conn == nil {
-		return nil
-	}
-	value := reflect.ValueOf(conn).Elem().FieldByName(name)
-	if !value.IsValid() || value.Type() != reflect.TypeFor[T]() {
-		return nil
-	}
-	return (*T)(value.Addr().UnsafePointer())
-}
-
-// negotiated reads a word that go-zookeeper writes only during a handshake, before it delivers any response.
-//
-//go:norace
-//go:noinline
-func (s *session) negotiated() time.Duration {
-	return time.Duration(*s.negotiatedMs) * time.Millisecond
+	return s
 }
 
 func (s *session) timeout() time.Duration {
@@ -148,6 +100,9 @@ func (s *session) await(event <-chan struct{}, limit time.Duration) bool {
 
 func (s *session) isConnected() bool { return s.conn.State() == zk.StateHasSession }
 
+// isResponsive returns true if the ensemble has responded recently enough to believe what it has reported.
+func (s *session) isResponsive() bool { return s.isConnected() && s.age(s.conn.SessionID()) < ageStop }
+
 func (s *session) isSteady() bool { return s.streak.Load() > 3 }
 
 func (s *session) hasEnded(id int64) bool { return isClosed(s.closed) || s.conn.SessionID() != id }
@@ -159,7 +114,11 @@ func (s *session) age(id int64) float64 {
 	if id == 0 || id != s.evidence.id {
 		return math.Inf(1)
 	}
-	return float64(now()-s.evidence.at) / float64(min(s.evidence.timeout, s.negotiated()))
+	// Another server may have granted a shorter timeout since the last heartbeat.
+	if timeout, isKnown := s.transport.negotiated(); isKnown {
+		s.evidence.timeout = min(s.evidence.timeout, timeout)
+	}
+	return float64(now()-s.evidence.at) / float64(s.evidence.timeout)
 }
 
 // confirm returns true if work may start in the session id. Otherwise, it waits briefly for a heartbeat.
@@ -233,12 +192,13 @@ func (s *session) sendHeartbeat() (time.Duration, error) {
 	if err != nil && (isQuorate || err != zk.ErrNoAuth) {
 		return 0, err
 	}
-	answered, timeout := now(), s.negotiated()
-	if id != s.conn.SessionID() {
-		return 0, nil
-	}
+	answered := now()
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
+	timeout, isKnown := s.transport.negotiated()
+	if !isKnown || id != s.conn.SessionID() {
+		return 0, nil
+	}
 	if id != s.evidence.id {
 		s.streak.Store(0)
 	}
@@ -252,7 +212,7 @@ func (s *session) sendHeartbeat() (time.Duration, error) {
 	return s.evidence.timeout / 12, nil
 }
 
-func isClosed(event <-chan struct{}) bool {
+func isClosed[T any](event <-chan T) bool {
 	select {
 	case <-event:
 		return true

@@ -1,6 +1,6 @@
 package quorate
 
-// Decides when to leave a silent server. No I/O.
+// Decides when to leave a silent server, by the rule in sdk/README.md. No I/O.
 //
 // A timer alone would also fire when all servers are slow, paused or electing, where a move only fails the program's requests.
 // So a server is left only if another one answers a probe and it does not.
@@ -21,40 +21,49 @@ type observation struct {
 	// confirmedAt changes with each confirmation of the session.
 	confirmedAt time.Duration
 	// isStalled is true if a response was due at the previous observation, and nothing has arrived since.
-	isStalled                    bool
-	currentResponds, otherServes bool
+	isStalled, isHandshake bool
+	onlyOtherServes        bool
 }
 
 type silence struct {
-	previous                            observation
-	since, probedAt, otherAt, notBefore time.Duration
-	isProbing, hasOther                 bool
+	previous                         observation
+	since, probedAt, otherAt         time.Duration
+	hasObserved, isProbing, hasOther bool
 	// moves counts the moves since the last confirmation.
 	moves int
 }
 
 func (s *silence) observe(o observation) step {
 	if o.confirmedAt != s.previous.confirmedAt {
-		s.moves, s.notBefore = 0, 0
+		s.moves = 0
 	}
-	wasPaused := o.at-s.previous.at > o.timeout/8
-	s.previous = o
-	if !o.isStalled || wasPaused {
+	if o.at-s.previous.at > o.timeout/16 {
+		// After a pause of the process, a response may be unread.
+		s.hasOther = false
+	}
+	if !o.isStalled || !s.hasObserved {
 		s.since, s.isProbing = o.at, false
 	}
-	if !s.hasOther {
+	s.previous, s.hasObserved = o, true
+	patience := o.timeout / 4
+	if o.isHandshake {
+		patience = o.timeout / 16
+	}
+	patience <<= min(s.moves/2, 4)
+	switch {
+	case o.at-s.since < patience/2:
+		return stepWait
+	case !s.isProbing, !o.onlyOtherServes && o.at-s.probedAt >= o.timeout/8:
+		s.isProbing, s.probedAt, s.hasOther = true, o.at, false
+		return stepProbe
+	case !s.hasOther:
 		s.otherAt = o.at
 	}
-	s.hasOther = s.isProbing && o.otherServes && !o.currentResponds
-	switch {
-	case s.hasOther && o.at-s.since >= o.timeout/4 && o.at-s.otherAt >= o.timeout/16:
-		s.since, s.isProbing, s.hasOther = o.at, false, false
-		s.notBefore = o.at + (o.timeout/8)<<min(s.moves, 4)
-		s.moves++
-		return stepLeave
-	case s.hasOther, o.at-s.since < o.timeout/8, o.at < s.notBefore, s.isProbing && o.at-s.probedAt < o.timeout/8:
+	s.hasOther = o.onlyOtherServes
+	if !s.hasOther || o.at-s.since < patience || o.at-s.otherAt < patience/4 {
 		return stepWait
 	}
-	s.isProbing, s.probedAt = true, o.at
-	return stepProbe
+	s.since, s.isProbing = o.at, false
+	s.moves++
+	return stepLeave
 }

@@ -29,14 +29,17 @@ const (
 
 var errPanicked = errors.New("the work panicked")
 
-// A grant is a fencing token, and the session that owns the holder's znode.
-type grant struct{ token, owner int64 }
+// A grant is a fencing token, the holder's znode, and the session that owns it.
+type grant struct {
+	token, owner int64
+	node         string
+}
 
 type tenure struct {
 	*target
 	// The caller's context, the work's, and one that is done when the lock is lost.
-	caller, ctx, lost context.Context
-	cancel, markLost  context.CancelCauseFunc
+	caller, ctx, lost  context.Context
+	cancel, cancelLost context.CancelCauseFunc
 	// outer is the work that is running on the caller's goroutine, and source the work whose context the caller has passed.
 	outer, source *tenure
 	// decided receives nil for a grant, or the reason why there is none.
@@ -45,12 +48,14 @@ type tenure struct {
 	ended, left chan struct{}
 	isOverdue   atomic.Bool
 	endedTests  int64
+	// beforeRelease may be set by the work. The contender calls it once the work has ended, and may wait for the network.
+	beforeRelease func()
 
-	mutex                   sync.Mutex
-	grant                   grant
-	cause, reason, loss     string
-	isSignalled, hasStarted bool
-	signalledAt, lostAt     time.Duration
+	mutex               sync.Mutex
+	grant               grant
+	cause, reason, loss string
+	hasStarted          bool
+	deadlines
 }
 
 func newTenure(ctx context.Context, target *target) *tenure {
@@ -58,7 +63,7 @@ func newTenure(ctx context.Context, target *target) *tenure {
 	t.caller, t.endedTests = ctx, endedtests.Count.Load()
 	t.source, _ = ctx.Value(tenureKey{}).(*tenure)
 	t.ctx, t.cancel = context.WithCancelCause(context.WithValue(ctx, tenureKey{}, t))
-	t.lost, t.markLost = context.WithCancelCause(context.Background())
+	t.lost, t.cancelLost = context.WithCancelCause(context.Background())
 	return t
 }
 
@@ -141,29 +146,34 @@ func (t *tenure) locked(change func()) {
 // stop sends the stop signal. The first reason counts.
 func (t *tenure) stop(cause, reason string) {
 	if t.cause == "" {
-		t.cause, t.reason, t.isSignalled, t.signalledAt = cause, reason, true, now()
+		t.cause, t.reason = cause, reason
+		t.markSignal(now())
 		t.cancel(t.stopError())
 	}
 }
 
 func (t *tenure) lose(reason string) {
 	if t.loss == "" {
-		t.loss, t.lostAt = reason, now()
-		t.markLost(t.stopError())
+		t.loss = reason
+		t.markLoss(now())
+		t.cancelLost(t.stopError())
 	}
 	t.stop(causeUnconfirmed, reason)
 }
 
 // check applies the lease's deadlines.
 func (t *tenure) check() {
-	switch age := t.session.age(t.grant.owner); {
-	case isClosed(t.ended) || t.grant.token == 0:
-	case t.session.hasEnded(t.grant.owner):
+	if isClosed(t.ended) || t.grant.token == 0 {
+		return
+	}
+	if t.session.hasEnded(t.grant.owner) {
 		t.lose("the session has ended")
-	case age >= ageEnd:
+		return
+	}
+	switch t.apply(now(), t.session.age(t.grant.owner), t.session.timeout()); {
+	case t.isLost:
 		t.lose("the session was not confirmed within its timeout")
-		t.lostAt = min(t.lostAt, now()-time.Duration((min(age, 2)-ageEnd)*float64(t.session.timeout())))
-	case age >= ageStop:
+	case t.isSignalled:
 		t.stop(causeUnconfirmed, "the session was not confirmed within two thirds of its timeout")
 	}
 }
@@ -178,7 +188,7 @@ func (t *tenure) stopError() error {
 func (t *tenure) wasStopped() bool {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	return t.isSignalled || t.loss != ""
+	return t.isSignalled
 }
 
 // supervise applies the deadlines until the work ends, and reports an overrun. It never waits for the network.
@@ -186,7 +196,7 @@ func (t *tenure) supervise() {
 	// Closing the connection releases the lock, so that signal must not wait for the next check.
 	pause := t.session.await
 	var loss string
-	checkedAt := now()
+	t.locked(func() { t.checkedAt = now() })
 	for !t.isOverdue.Load() {
 		if pause(t.ended, min(t.session.timeout()/100, 100*time.Millisecond)) {
 			return
@@ -197,14 +207,7 @@ func (t *tenure) supervise() {
 		t.locked(func() {
 			t.check()
 			loss = t.loss
-			at, grace := now(), t.session.timeout()/4
-			// A gap between checks that exceeds the grace is a pause of the process, and does not count.
-			if gap := at - checkedAt; gap > grace {
-				t.signalledAt = min(at, t.signalledAt+gap)
-			}
-			checkedAt = at
-			due := max(t.lostAt+t.session.timeout()/24, t.signalledAt+grace)
-			t.isOverdue.Store(loss != "" && at >= due && t.hasStarted && !isClosed(t.ended))
+			t.isOverdue.Store(t.checkOverrun(now(), t.session.timeout()) && t.hasStarted && !isClosed(t.ended))
 		})
 	}
 	if t.mustExit && t.endedTests == endedtests.Count.Load() {

@@ -45,7 +45,7 @@ func (c *contender) wait() error {
 		case <-expired:
 			busy = c.line.whenBusy()
 		case <-busy:
-			if busy = nil; c.limit == 0 && !c.session.isConnected() {
+			if busy = nil; !c.session.isResponsive() {
 				// The lock may have been released since the connection failed.
 				expired = time.After(retryPause)
 			} else if c.leaveLine() {
@@ -53,10 +53,13 @@ func (c *contender) wait() error {
 			}
 		case <-overdue:
 			// A request that is in flight when the limit passes is no evidence against the servers.
-			if isClosed(wasBusy) && c.session.isConnected() && c.session.age(c.conn.SessionID()) < ageStop {
+			if isClosed(wasBusy) && c.session.isResponsive() {
 				return c.refusal(errTaken)
 			}
-			return c.refusal(*c.obstacle.Load())
+			if obstacle := *c.obstacle.Load(); obstacle != errTaken && c.session.isConnected() {
+				return c.refusal(obstacle)
+			}
+			return c.refusal(errNoResponse)
 		}
 	}
 }
@@ -73,12 +76,10 @@ func (c *contender) leaveLine() bool {
 func (c *contender) remaining() time.Duration { return c.limit - time.Since(c.begun) }
 
 func (c *contender) refusal(obstacle error) error {
-	if c.limit == 0 && (obstacle == errNoResponse || isTransient(obstacle)) {
-		// Programs take ErrNotAcquired from a single try to mean that another instance does the work.
-		return fmt.Errorf("cannot acquire %s: %w", c.path, obstacle)
+	// Programs take ErrNotAcquired to mean that another instance does the work.
+	kind := ErrUnavailable
+	if obstacle == errTaken {
+		kind = ErrNotAcquired
 	}
-	if c.limit > 0 && !c.session.isConnected() {
-		obstacle = errNoResponse
-	}
-	return fmt.Errorf("%w: %s after %v: %w", ErrNotAcquired, c.path, time.Since(c.begun).Round(time.Millisecond), obstacle)
+	return fmt.Errorf("%w: %s after %v: %w", kind, c.path, time.Since(c.begun).Round(time.Millisecond), obstacle)
 }

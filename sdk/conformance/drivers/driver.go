@@ -70,6 +70,8 @@ func conclude(err error) {
 		fmt.Println("result failed")
 	case errors.Is(err, quorate.ErrNotAcquired):
 		fmt.Println("result busy")
+	case errors.Is(err, quorate.ErrUnavailable):
+		fmt.Println("result unavailable")
 	case errors.Is(err, quorate.ErrIncompatiblePath):
 		fmt.Println("result refused")
 	default:
@@ -105,11 +107,18 @@ func dial(network, address string, timeout time.Duration) (net.Conn, error) {
 	return tls.DialWithDialer(&net.Dialer{Timeout: timeout}, network, address, config)
 }
 
-func main() {
+func open() *zk.Conn {
 	// go-zookeeper has no default session timeout.
 	timeout := cmp.Or(time.Duration(timeoutMs)*time.Millisecond, 10*time.Second)
+	if has("connect") {
+		return must(quorate.Connect(context.Background(), quorate.WithServers(connect), quorate.WithSessionTimeout(timeout)))
+	}
 	conn, _, err := zk.Connect(strings.Split(connect, ","), timeout, zk.WithDialer(dial))
-	must(0, err)
+	return must(conn, err)
+}
+
+func main() {
+	conn := open()
 	go func() {
 		for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 			if words := strings.Fields(input.Text()); len(words) > 1 {

@@ -1,11 +1,13 @@
-// The Go driver's jobs: acquisitions with empty work, on any path. sdk/README.md describes them.
+// The Go driver's jobs: acquisitions and periods, on any path. sdk/README.md describes them.
 
 package main
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -15,7 +17,7 @@ import (
 )
 
 func runJob(conn *zk.Conn, job, path string, number int) {
-	jobs := map[string]func(*zk.Conn, string, int) (string, error){"take": take, "cycle": cycle, "crowd": crowd}
+	jobs := map[string]func(*zk.Conn, string, int) (string, error){"take": take, "cycle": cycle, "crowd": crowd, "period": period}
 	if values, err := jobs[job](conn, path, number); err != nil {
 		fmt.Printf("job %s failed %q\n", job, err)
 	} else {
@@ -47,6 +49,19 @@ func locked(conn *zk.Conn, path string, waitMs int, action func()) func() error 
 
 func take(conn *zk.Conn, path string, waitMs int) (string, error) {
 	return "", locked(conn, path, waitMs, func() {})()
+}
+
+func period(conn *zk.Conn, path string, seconds int) (string, error) {
+	job := quorate.NewPeriodicJob(conn, path, quorate.WithIdentity(identity))
+	ran, err := job.RunOnce(context.Background(), time.Duration(seconds)*time.Second, func(_ context.Context, run quorate.JobRun) error {
+		file := must(os.OpenFile(witness+".periods", os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644))
+		_, err := fmt.Fprintln(file, identity, run.Period)
+		return errors.Join(err, file.Close())
+	})
+	if ran {
+		return "ran", err
+	}
+	return "skipped", err
 }
 
 func cycle(conn *zk.Conn, path string, durationMs int) (string, error) {

@@ -32,7 +32,7 @@ type Config struct {
 // An Ensemble is a set of servers on free ports with temporary data. A method that fails ends the test, so call it
 // from the test's goroutine.
 type Ensemble struct {
-	// Servers are the addresses for zk.Connect.
+	// Servers are the addresses for quorate.WithServers or zk.Connect.
 	Servers []string
 	t       testing.TB
 	control string
@@ -114,7 +114,7 @@ func (e *Ensemble) post(format string, arguments ...any) (result response) {
 
 // A Link is a client's network path to the ensemble.
 type Link struct {
-	// Servers are the addresses for zk.Connect.
+	// Servers are the addresses for quorate.WithServers or zk.Connect.
 	Servers  []string
 	ensemble *Ensemble
 	id       int

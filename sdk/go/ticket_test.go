@@ -1,0 +1,125 @@
+//go:build unix
+
+package quorate
+
+// Takeover with a ticket file. Each owner is a copy of the test binary.
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"quorate/sdk/go/quoratetest"
+)
+
+// ownTicket is the main function of an owner, whose arguments are a server, the file, and any command to start as a child.
+// It prints whether it got the lock without waiting.
+func ownTicket() {
+	conn, err := Connect(background, withVariables(), WithServers(os.Args[1]), WithTicketFile(os.Args[2]), WithSessionTimeout(40*time.Second))
+	if err == nil && len(os.Args) > 3 {
+		child := exec.Command(os.Args[3])
+		child.Stdin = os.Stdin
+		err = child.Start()
+	}
+	if err == nil {
+		err = NewLock(conn, "/lock").TryRun(background, 0, func(context.Context, int64) error {
+			fmt.Println("holding")
+			_, err := io.Copy(io.Discard, os.Stdin)
+			return err
+		})
+	}
+	fmt.Println(err)
+	os.Exit(0)
+}
+
+func startOwner(t *testing.T, want string, arguments ...string) holder {
+	t.Helper()
+	h := startHolder(t, arguments, "ticket")
+	if !strings.Contains(h.stdout.Text(), want) {
+		t.Fatalf("got %q, want %q", h.stdout.Text(), want)
+	}
+	return h
+}
+
+// kill leaves the input open, unlike Wait.
+func (h holder) kill(t *testing.T) {
+	check(t, h.Process.Kill(), nil)
+	_, _ = h.Process.Wait()
+}
+
+func startWithTicket(t *testing.T) (ensemble *quoratetest.Ensemble, server, file string) {
+	t.Parallel()
+	ensemble = quoratetest.Config{Servers: 1}.Start(t)
+	return ensemble, ensemble.Servers[0], filepath.Join(t.TempDir(), "ticket")
+}
+
+func TestOnlyADeadOwnerIsTakenOver(t *testing.T) {
+	_, server, file := startWithTicket(t)
+	closeSession := []string{"sessions", "close", "--server", server, "--ticket-file", file}
+	owner := startOwner(t, "holding", server, file)
+	if info, err := os.Stat(file); err != nil || info.Mode() != 0o600 {
+		t.Errorf("got %v, %v", info, err)
+	}
+	check(t, owner.Process.Signal(syscall.SIGSTOP), nil)
+	startOwner(t, ErrTicketInUse.Error(), server, file)
+	if output, _ := runQuorate(closeSession...); !strings.Contains(output, "still running") {
+		t.Errorf("got %s", output)
+	}
+	owner.kill(t)
+	startOwner(t, "holding", server, file).kill(t)
+	if output := mustQuorate(t, closeSession...); !strings.Contains(output, "closed session") {
+		t.Errorf("got %s", output)
+	}
+	check(t, NewLock(connect(t, []string{server}), "/lock").TryRun(background, 0, nothing), nil)
+}
+
+func TestATakeoverRecordsItsCause(t *testing.T) {
+	_, server, file := startWithTicket(t)
+	owner, lock := startOwner(t, "holding", server, file), NewLock(connect(t, []string{server}), "/lock")
+	eventually(func() bool { return readRecord(t, lock).holder() != "" })
+	before := readRecord(t, lock)
+	owner.kill(t)
+	awaitChildren(mustConnect(t, WithServers(server), WithTicketFile(file)), 0)
+	if r := readRecord(t, lock); field[tenureNotes](r, "tenure").Cause != "killed" || r.token() != before.token() {
+		t.Errorf("got %s", r.encode())
+	}
+}
+
+func TestAnOwnerWhoseChildLivesIsNotTakenOver(t *testing.T) {
+	_, server, file := startWithTicket(t)
+	owner := startOwner(t, "holding", server, file, "cat")
+	defer owner.input.Close()
+	owner.kill(t)
+	startOwner(t, ErrNotAcquired.Error(), server, file)
+}
+
+func TestAnOwnerWithOnlyAnFcntlLockIsNotTakenOver(t *testing.T) {
+	_, server, file := startWithTicket(t)
+	lockFile, err := os.Create(file + ".lock")
+	check(t, err, nil)
+	defer lockFile.Close()
+	check(t, syscall.FcntlFlock(lockFile.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK}), nil)
+	startOwner(t, ErrTicketInUse.Error(), server, file)
+}
+
+func TestAUselessTicketIsReplacedAndFollowsNewSessions(t *testing.T) {
+	ensemble, server, file := startWithTicket(t)
+	for at, text := range []string{"damaged", "fcntl:" + ticket{session: -5}.encode()} {
+		file := fmt.Sprint(file, at)
+		check(t, os.WriteFile(file, []byte(text), 0o600), nil)
+		conn := mustConnect(t, WithServers(server), WithTicketFile(file))
+		first := conn.SessionID()
+		ensemble.Expire(first)
+		eventually(func() bool { id := conn.SessionID(); return id != first && id != 0 })
+		if saved, _ := os.ReadFile(file); parseTicket(string(saved)).session != conn.SessionID() || (parseTicket(text).session == -5) != (at == 1) {
+			t.Errorf("got %s", saved)
+		}
+	}
+}
