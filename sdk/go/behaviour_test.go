@@ -110,8 +110,7 @@ func TestPeriodVectors(t *testing.T) {
 		At                     time.Time
 		Zone, Name, UTCName    string
 	}](t, "periods") {
-		// This library has no offsets.
-		if got, err := periodAt(it.At, it.Interval*time.Second, it.Zone); it.Offset == 0 && got != (period{it.Name, it.UTCName, it.Left * time.Second}) {
+		if got, err := periodAt(it.At, it.Interval*time.Second, it.Offset*time.Second, it.Zone); got != (period{it.Name, it.UTCName, it.Left * time.Second}) {
 			t.Errorf("%v: got %v, %v", it, got, err)
 		}
 	}
@@ -125,7 +124,7 @@ func TestPeriodVectors(t *testing.T) {
 }
 
 func TestADayEndsEvenIfTheClocksSkipMidnight(t *testing.T) {
-	got, err := periodAt(time.Date(2026, 9, 6, 3, 30, 0, 0, time.UTC), 24*time.Hour, "America/Santiago")
+	got, err := periodAt(time.Date(2026, 9, 6, 3, 30, 0, 0, time.UTC), 24*time.Hour, 0, "America/Santiago")
 	if got != (period{"2026-09-05", "2026-09-06", 30 * time.Minute}) {
 		t.Errorf("got %v, %v", got, err)
 	}
@@ -163,7 +162,7 @@ func TestAttemptVectors(t *testing.T) {
 		Begun, Ended  any
 	}](t, "attempts") {
 		last, at := parseVector(t, it.Record), time.Date(2026, 12, 22, 3, 0, 0, 0, time.UTC)
-		due, err := periodAt(at, 24*time.Hour, last.Zone)
+		due, err := periodAt(at, 24*time.Hour, 0, last.Zone)
 		if check(t, err, nil); it.Outcome != "done" {
 			err = errors.New("no route")
 		}

@@ -137,7 +137,9 @@ func TestAHolderBehindOneAddressLeavesASilentServer(t *testing.T) {
 			link := ensemble.Link()
 			var turn atomic.Int64
 			listener := listen(t, "127.0.0.1:0")
-			go relay(listener, func() string { return []string{ensemble.Servers[2], link.Servers[0], ensemble.Servers[1]}[turn.Add(1)%3] })
+			go relay(listener, func() string {
+				return []string{ensemble.Servers[2], link.Servers[0], ensemble.Servers[1]}[turn.Add(1)%3]
+			})
 			conn := open(t, listener.Addr().String())
 			check(t, NewLock(conn, "/"+name).Run(background, func(ctx context.Context, _ int64) error {
 				link.Freeze()

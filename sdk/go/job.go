@@ -41,7 +41,7 @@ type PeriodicJob struct {
 	retryDelay time.Duration
 }
 
-// NewPeriodicJob returns the job at path, which is created when it is first used. The options are those of its lock.
+// NewPeriodicJob returns the job at path, which is created when it is first used. It takes WithOffset, and the options of a lock.
 func NewPeriodicJob(conn *zk.Conn, path string, options ...Option) *PeriodicJob {
 	lock := newTarget(conn, path, recipeLock, options)
 	lock.path += "/lock"
@@ -54,11 +54,11 @@ func NewPeriodicJob(conn *zk.Conn, path string, options ...Option) *PeriodicJob 
 // Periods are counted from 1970 in UTC, and the interval must be whole seconds. RunOnce returns true if it has called the
 // work, with the work's error. After waiting for one interval, it returns ErrNotAcquired or ErrUnavailable as TryRun does.
 func (j *PeriodicJob) RunOnce(ctx context.Context, interval time.Duration, work JobWork) (ran bool, err error) {
-	if err := checkInterval(interval); err != nil {
+	if err := checkInterval(interval, j.lock.offset); err != nil {
 		return false, err
 	}
 	called := time.Now()
-	return j.once(ctx, interval, work, func(last jobRecord) (period, error) { return periodAt(called, interval, last.Zone) })
+	return j.once(ctx, interval, work, func(last jobRecord) (period, error) { return periodAt(called, interval, j.lock.offset, last.Zone) })
 }
 
 // RunOnceFor is like RunOnce, for a period of your own calendar, and waits until ctx is done. Names are ordered as text,
@@ -85,7 +85,7 @@ func (j *PeriodicJob) once(ctx context.Context, limit time.Duration, work JobWor
 // failure is logged and retried after 30 s, and after 10 attempts the period is given up once a later one is due.
 // Run waits through an outage. It returns only errors that a retry cannot cure, such as ErrIncompatiblePath.
 func (j *PeriodicJob) Run(ctx context.Context, interval time.Duration, work JobWork) error {
-	if err := cmp.Or(j.lock.err, checkInterval(interval)); err != nil {
+	if err := cmp.Or(j.lock.err, checkInterval(interval, j.lock.offset)); err != nil {
 		return err
 	}
 	for ctx.Err() == nil {
@@ -94,7 +94,7 @@ func (j *PeriodicJob) Run(ctx context.Context, interval time.Duration, work JobW
 		var chosenAt time.Time
 		a := attempt{PeriodicJob: j, work: work, isLoop: true, choose: func(last jobRecord) (_ period, _ bool, err error) {
 			latest, chosenAt = last.Period, time.Now()
-			due, err = periodAt(chosenAt, interval, last.Zone)
+			due, err = periodAt(chosenAt, interval, j.lock.offset, last.Zone)
 			p, hasWork := last.next(due)
 			return p, hasWork, err
 		}}

@@ -94,6 +94,7 @@ func TestAJobLeavesWhatItCannotReadUntouched(t *testing.T) {
 		}
 	}
 	checkMessage(t, NewPeriodicJob(conn, "/job").Run(background, time.Millisecond, nil), "whole seconds")
+	checkMessage(t, NewPeriodicJob(conn, "/job", WithOffset(time.Hour)).Run(background, time.Hour, nil), "offset")
 	check(t, NewPeriodicJob(conn, "/").Run(background, century, nil), zk.ErrInvalidPath)
 }
 

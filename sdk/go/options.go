@@ -1,6 +1,6 @@
 package quorate
 
-// The options of locks and elections.
+// The options of locks, jobs and elections.
 
 import (
 	"cmp"
@@ -10,11 +10,12 @@ import (
 	"regexp"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/go-zookeeper/zk"
 )
 
-// An Option configures a Lock or an Election.
+// An Option configures a Lock, a PeriodicJob or an Election.
 type Option func(*target)
 
 // WithIdentity names the holder in `quorate who`. The default is the host name and process ID.
@@ -39,6 +40,9 @@ func WithJavaRecipeNames() Option { return func(t *target) { t.pattern = pattern
 // Do not use it if any contender has a lock delay, if the znode gets an ACL or a quota later, or if kazoo shares the lock.
 func WithDeleteWhenIdle() Option { return func(t *target) { t.deletesWhenIdle = true } }
 
+// WithOffset delays the start of a PeriodicJob's intervals. With two hours, a day begins at 02:00 UTC.
+func WithOffset(offset time.Duration) Option { return func(t *target) { t.offset = offset } }
+
 // WithLeaveSilentServer sets whether the connection moves to another server if its own has been silent for a quarter of the
 // session timeout, while this lock is held or awaited. A move fails the requests in flight. The default is true.
 func WithLeaveSilentServer(isEnabled bool) Option {
@@ -62,6 +66,7 @@ type target struct {
 	mustExit, deletesWhenIdle       bool
 	leavesSilentServer              bool
 	logger                          *slog.Logger
+	offset                          time.Duration
 	hasWarnedOfReentry              atomic.Bool
 	// err is a mistake in the arguments, which every run returns.
 	err error

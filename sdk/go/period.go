@@ -19,22 +19,25 @@ type period struct {
 	left time.Duration
 }
 
-func checkInterval(interval time.Duration) error {
+func checkInterval(interval, offset time.Duration) error {
 	if interval < time.Second || interval%time.Second != 0 {
 		return fmt.Errorf("the interval %v is not valid: use whole seconds, at least 1", interval)
+	}
+	if offset < 0 || offset >= interval || offset%time.Second != 0 {
+		return fmt.Errorf("the offset %v is not valid: use whole seconds, less than the interval %v", offset, interval)
 	}
 	return nil
 }
 
-// periodAt counts intervals from 1970 in UTC, or whole days in the zone of the job's record if it has one.
-func periodAt(at time.Time, interval time.Duration, zone string) (period, error) {
+// periodAt counts intervals from 1970 in UTC. Whole days without an offset follow the zone of the job's record, if it has one.
+func periodAt(at time.Time, interval, offset time.Duration, zone string) (period, error) {
 	length := int64(interval / time.Second)
-	begin := time.Unix(max(0, at.Unix())/length*length, 0).UTC()
+	begin := time.Unix(max(0, at.Add(-offset).Unix())/length*length, 0).Add(offset).UTC()
 	if length%daySeconds != 0 {
 		return period{name: begin.Format(time.RFC3339), left: begin.Add(interval).Sub(at)}, nil
 	}
 	utc := period{name: begin.Format(time.DateOnly), left: begin.Add(interval).Sub(at)}
-	if zone == "" {
+	if zone == "" || offset != 0 {
 		return utc, nil
 	}
 	location, err := time.LoadLocation(zone)
@@ -42,8 +45,8 @@ func periodAt(at time.Time, interval time.Duration, zone string) (period, error)
 		return period{}, fmt.Errorf("%w: the job counts days in the time zone %q, which is unknown here: import time/tzdata, "+
 			"or if it is a POSIX rule, run the job only with `quorate lock --every`", ErrIncompatiblePath, zone)
 	}
-	_, offset := at.In(location).Zone()
-	begin = time.Unix((at.Unix()+int64(offset))/length*length, 0).UTC()
+	_, eastSeconds := at.In(location).Zone()
+	begin = time.Unix((at.Unix()+int64(eastSeconds))/length*length, 0).UTC()
 	year, month, day := begin.Add(interval).Date()
 	end := time.Date(year, month, day, 0, 0, 0, 0, location)
 	if end.Day() != day {
