@@ -27,6 +27,7 @@ final class Servers implements HostProvider {
     private final Set<InetSocketAddress> tried = Collections.synchronizedSet(new HashSet<>());
     private volatile List<InetSocketAddress> listed;
     private volatile InetSocketAddress last;
+    private volatile boolean hasConnected;
     private long roundBegan = System.nanoTime();
 
     Servers(String connectString, Tls tls) {
@@ -48,6 +49,7 @@ final class Servers implements HostProvider {
     public InetSocketAddress next(long spinDelay) {
         tls.refresh();
         InetSocketAddress address = preferred.getAndSet(null);
+        boolean isUrgent = address != null && hasConnected;
         address = address != null ? address : findUntried();
         if (address == null) {
             try {
@@ -65,6 +67,10 @@ final class Servers implements HostProvider {
         }
         tried.add(address);
         last = address;
+        if (isUrgent) {
+            // This ends the client's random pause, which comes next. Two such pauses could cost a holder its lock.
+            Thread.currentThread().interrupt();
+        }
         return tls.named(address);
     }
 
@@ -94,6 +100,7 @@ final class Servers implements HostProvider {
     public void onConnected() {
         tried.clear();
         tried.add(last);
+        hasConnected = true;
     }
 
     /** The new list applies from the next connection. */
