@@ -39,7 +39,7 @@ def start(ensemble, client, ticket, path):
         command = [sys.executable, "-c", HOLDER, ensemble.connect, ticket, path, forks]
         holders.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
         assert holders[-1].stdout.readline() == b"started\n"
-        wait_until(lambda: record(client, path).get("node"))
+        wait_until(lambda: record(client, path).get("node") in contenders(client, path))
         return holders[-1]
 
     yield start
@@ -53,12 +53,18 @@ def kill(holder):
     holder.wait()
 
 
+def cli(ensemble, *arguments):
+    command = [find_binary(), *arguments, "--server", ensemble.connect]
+    return subprocess.run(command, env={}, capture_output=True, check=False)
+
+
 def close_with_cli(ensemble, ticket):
-    command = [find_binary(), "sessions", "close", "--server", ensemble.connect, "--ticket-file", ticket]
-    return subprocess.run(command, env={}, capture_output=True, check=False).returncode == 0
+    return cli(ensemble, "sessions", "close", "--ticket-file", ticket).returncode == 0
 
 
 def test_a_paused_owner_keeps_its_lock_and_a_dead_one_loses_it(start, dial, ensemble, client, ticket, path):
+    # After a lost holder, the token is the zxid of the record, which marking it must not change.
+    client.create(path, b'{"recipe":"lock","node":"lost"}')
     holder = start()
     holder.send_signal(signal.SIGSTOP)
     with pytest.raises(TicketInUse, match=str(ticket)):
@@ -66,7 +72,8 @@ def test_a_paused_owner_keeps_its_lock_and_a_dead_one_loses_it(start, dial, ense
     assert not close_with_cli(ensemble, ticket) and contenders(client, path)
     kill(holder)
     successor = dial(ensemble.connect, ticket_file=ticket)
-    assert not contenders(client, path) and record(client, path)["tenure"]["cause"] == "killed"
+    assert not contenders(client, path) and record(client, path)["token"]
+    wait_until(lambda: b"killed" in cli(ensemble, "who", path, "--history").stdout)
     assert take(Lock(successor, path), 0) and os.stat(ticket).st_mode & 0o777 == 0o600
 
 

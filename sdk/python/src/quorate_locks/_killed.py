@@ -53,4 +53,5 @@ async def _report(requests: Requests) -> None:
                 with contextlib.suppress(IncompatiblePath):
                     record = Record.parse(path, recipe, data, stat.version, stat.mzxid)
                     if record.holder == name:
-                        await requests.send(wire.SetData(path, record.killed().encode(), stat.version))
+                        update = wire.SetData(path, record.killed().encode(), stat.version)
+                        await requests.send(wire.Transaction([wire.CheckVersion(node, -1), update]))

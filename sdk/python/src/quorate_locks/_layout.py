@@ -208,7 +208,8 @@ class Record:
     def killed(self) -> Self:
         tenure = self._get("tenure", dict[str, object]())
         tenure = {**(tenure if tenure.get("node") == self.holder else {}), "node": self.holder, "cause": "killed"}
-        return type(self)(self.recipe, {**self.fields, "tenure": tenure}, self.version, self.mzxid)
+        fields = {**self.fields, "token": self.token, "tenure": tenure}
+        return type(self)(self.recipe, fields, self.version, self.mzxid)
 
     def _get(self, key: str, default: _T) -> _T:
         value = self.fields.get(key)
