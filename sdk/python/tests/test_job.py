@@ -7,7 +7,7 @@ import threading
 from datetime import datetime, timedelta
 
 import pytest
-from quorate_locks import IncompatiblePath, LockLost, NotAcquired, PeriodicJob, Stopped, Unavailable
+from quorate_locks import Election, IncompatiblePath, LockLost, NotAcquired, PeriodicJob, Stopped, Unavailable
 from quorate_locks._job_record import JobRecord
 from quorate_locks._periods import Schedule
 from quorate_locks.testing import find_binary
@@ -140,6 +140,16 @@ def test_the_loop_finishes_a_failed_period_before_the_next(client, path, monkeyp
     assert len(logged(caplog, "no route")) == 1
     wait_until(lambda: not contenders(client, f"{path}/lock"))
     assert (job.status().state, job.status().last_done) == ("stopped", first[0])
+
+
+def test_an_idle_loop_ends_with_the_term_around_it(client, path, spawn):
+    job, election = PeriodicJob(client, path), Election(client, f"{path}-leader")
+    job.run_once(AGE, lambda _: None)
+    leader = spawn(election.run, lambda _: (election.shutdown(), job.run(AGE, never)))
+    try:
+        leader.result(LIMIT_S)
+    finally:
+        job.shutdown()
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Asia/Tokyo", "CET-1CEST,M3.5.0,M10.5.0/3"])

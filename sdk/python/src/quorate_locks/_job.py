@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from kazoo import exceptions
 from kazoo.client import KazooClient
 
-from . import _layout
+from . import _layout, _nesting
 from ._attempt import AsyncJobRun, Attempt, JobRun
 from ._directory import Directory
 from ._errors import Stopped, Unavailable
@@ -122,10 +122,12 @@ class PeriodicJob:
         """Makes sure that `work` runs for each period, here or on another host, until `shutdown`.
 
         An exception of the work is recorded and logged, and the period is retried after 30 s. After ten attempts, a
-        later period replaces it. Of several missed periods, only the latest runs.
+        later period replaces it. Of several missed periods, only the latest runs. Inside a lock or a term, the
+        stop signal of that block raises `Stopped`.
         """
         plan = _Repeat(self._path, interval, offset)
         while not self._target.is_shut_down:
+            _nesting.check_enclosing()
             if (idle_s := plan.idle_until - now()) > 0:
                 time.sleep(min(idle_s, RETRY_S))
                 continue

@@ -64,6 +64,15 @@ def joined(tenure: Tenure, function: Callable[[], _T]) -> Callable[[], _T]:
     return call
 
 
+def check_enclosing() -> None:
+    """Raises `Stopped` if a block that waits for this thread has been signalled."""
+    for block in _running():
+        if block.thread == threading.get_ident() or _is_joined(block):
+            block.check()
+            if block.stopping.is_set():
+                raise block.stop_error()
+
+
 def deadlock(tenure: Tenure) -> str:
     """Returns the reason why an unlimited wait would certainly never end, or an empty string."""
     for outer in _running():
@@ -84,6 +93,10 @@ def _running() -> list[Tenure]:
 def _encloses(block: Tenure, tenure: Tenure) -> bool:
     if block.thread == tenure.thread and block.task in (None, tenure.task):
         return True
+    return _is_joined(block)
+
+
+def _is_joined(block: Tenure) -> bool:
     return any(block is it or block in it.enclosing for it in getattr(_joined, "tenures", []))
 
 
