@@ -13,6 +13,7 @@ pub(crate) mod hosts;
 mod kerberos;
 pub(crate) mod login;
 mod names;
+pub(crate) mod silence;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -71,6 +72,9 @@ pub(crate) struct Dialer {
     turn: AtomicUsize,
     /// The target of the newest attempt to open or resume a session.
     dialled: Mutex<Option<(Host, SocketAddr)>>,
+    /// Counts the completed steps of all handshakes, so that a slow one is not taken for a silent one.
+    steps: AtomicUsize,
+    silence: Mutex<silence::Silence>,
     /// An address that has just answered a probe. The next attempt begins with it.
     preferred: Mutex<Option<SocketAddr>>,
     names: Names,
@@ -116,6 +120,8 @@ impl Dialer {
             hosts,
             turn: AtomicUsize::new(usize::from(rng.random::<u16>())),
             dialled: Mutex::default(),
+            steps: AtomicUsize::new(0),
+            silence: Mutex::default(),
             preferred: Mutex::default(),
             names: Names::default(),
             connector: None,
@@ -186,6 +192,7 @@ impl Dialer {
         let is_resuming = request.session_id.is_some();
         self.each_address(host, limit, is_resuming, |address, is_remembered, progress| async move {
             *self.dialled.lock() = Some((host.clone(), address));
+            self.steps.fetch_add(1, Ordering::Relaxed);
             let opened = self.open(host, address, &progress).await;
             let mut stream = match opened {
                 // Diagnose only for a new session. Later, a stopping server is the likelier cause.
@@ -203,7 +210,9 @@ impl Dialer {
                 None => None,
             };
             progress.enter(Step::Answer);
+            self.steps.fetch_add(1, Ordering::Relaxed);
             let exchanged = exchange(&mut stream, frame, address).await;
+            self.steps.fetch_add(1, Ordering::Relaxed);
             let (response, mut rest) =
                 exchanged.map_err(|broken| self.why(host, address, broken))?;
             if is_remembered && (response.session_id != request.session_id || response.timeout_ms <= 0) {
@@ -270,6 +279,8 @@ impl Dialer {
             hosts: Vec::new(),
             turn: AtomicUsize::new(0),
             dialled: Mutex::default(),
+            steps: AtomicUsize::new(0),
+            silence: Mutex::default(),
             preferred: Mutex::default(),
             names: Names::default(),
             connector: self.connector.clone(),

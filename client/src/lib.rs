@@ -143,6 +143,8 @@ mod session;
 mod tls;
 mod transaction;
 pub mod tree;
+#[cfg(test)]
+mod vectors;
 pub mod watch;
 
 pub use builder::{ClientBuilder, ConnectError};
@@ -183,4 +185,6 @@ pub mod internal {
 
     pub use crate::session::keeper::{Dependent, poll_siblings};
     pub use crate::session::lock_use::LockUse;
+    #[cfg(unix)]
+    pub use crate::session::ticket_lock::TicketLock;
 }

@@ -1,11 +1,12 @@
 //! Session tickets, with which a supervisor closes the session of a process that it has seen die.
 
 use std::fs::{File, TryLockError};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_client::internal::TicketLock;
 use quorate_client::{ConnectError, SessionId, SessionTicket, TicketFile, TicketFileError};
 use quorate_server::config::encoding;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,17 +31,25 @@ pub(super) fn keep(client: &Client, path: &Path) -> Result<TicketFile, Failure> 
 }
 
 /// Takes one of the locks of a [`TicketFile`] until the result is dropped. Returns `None` if a process holds it.
-fn try_lock(path: &Path, suffix: &str) -> Result<Option<File>, Failure> {
+fn try_lock<T>(
+    path: &Path,
+    suffix: &str,
+    take: fn(&Path) -> io::Result<Option<T>>,
+) -> Result<Option<T>, Failure> {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
-    let failed = |error| failure!(Usage: "cannot lock {}: {error}", Path::new(&name).display());
+    let name = Path::new(&name);
+    take(name).map_err(|error| failure!(Usage: "cannot lock {}: {error}", name.display()))
+}
+
+fn try_flock(path: &Path) -> io::Result<Option<File>> {
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
-    let file = options.open(&name).map_err(failed)?;
+    let file = options.open(path)?;
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => Ok(None),
-        Err(TryLockError::Error(error)) => Err(failed(error)),
+        Err(TryLockError::Error(error)) => Err(error),
     }
 }
 
@@ -69,7 +78,7 @@ async fn wait_for_children(
     }
     let began = Instant::now();
     loop {
-        let process = match (try_lock(path, ".busy")?, descendant_of(session)) {
+        let process = match (try_lock(path, ".busy", try_flock)?, descendant_of(session)) {
             (Some(_), None) => return Ok(()),
             (_, Some(id)) => format!("process {id}"),
             (None, None) => "a process".to_owned(),
@@ -111,7 +120,7 @@ pub(super) async fn close_by_file(cli: &Cli, path: &Path) -> Result<(), Failure>
     // Held to the end: a new owner must not put its own ticket into the file meanwhile.
     let claim = path
         .is_file()
-        .then(|| try_lock(path, ".lock"))
+        .then(|| try_lock(path, ".lock", TicketLock::try_take))
         .transpose()?;
     if let Some(None) = claim {
         bail!(Conflict: "{} belongs to a process that is still running: stop it first", path.display());

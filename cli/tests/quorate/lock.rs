@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
 
+use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::process::Signal;
 
 use crate::cron::{Host, exit_code, run};
@@ -249,4 +250,35 @@ fn the_advice_to_clear_a_znode_can_be_pasted() {
     run(shell.env("QUORATE_SERVER", host.server.address()), 0);
     assert_eq!(run(&mut host.command("get /a"), 0), "data");
     run(host.command("lock").args([path, "--", "true"]), 0);
+}
+
+#[test]
+fn a_ticket_file_is_in_use_while_its_owner_holds_an_fcntl_lock() {
+    let (host, directory) = (Host::start(), tempfile::tempdir().expect("a directory"));
+    let [ticket, lock] = ["ticket", "ticket.lock"].map(|it| directory.path().join(it));
+    let file = std::fs::File::create(lock).expect("a file");
+    let try_lock = || fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive);
+    let keep = format!("lock /l --ticket-file {}", ticket.display());
+    let close = format!("sessions close --ticket-file {}", ticket.display());
+
+    let (mut holder, _) = host.start_script(&keep, "echo $$; cat");
+    assert!(try_lock().is_err(), "a Java process could take over");
+    let text = std::fs::read_to_string(&ticket).expect("a ticket");
+    drop(holder.stdin.take());
+    assert_eq!(exit_code(&mut holder), Some(0));
+
+    try_lock().expect("the owner has exited");
+    std::fs::write(&ticket, format!("fcntl:{text}")).expect("a file");
+    let refused = host.command(&close).output().expect("it starts");
+    assert_names(
+        &String::from_utf8_lossy(&refused.stderr),
+        &["still running"],
+    );
+    assert_names(
+        &run(&mut host.command(&format!("{keep} -- true")), 125),
+        &["still running"],
+    );
+    drop(file);
+    run(&mut host.command(&close), 0);
+    assert!(!ticket.exists());
 }

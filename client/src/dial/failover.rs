@@ -3,25 +3,37 @@
 //! Silence alone does not justify a move: all servers may be paused or slow, an election may be in progress, or a large
 //! request may fill a thin link. A move would then only fail the requests in flight. So the client sends `srvr` to every
 //! listed server on a new connection, and moves only if another one is serving while the current one is not.
+//! A single address may be a balancer, so it is probed for another server. [`silence`](super::silence) decides when.
 
 use std::future::{pending, poll_fn};
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt as _;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::silence::{Answers, Decision, Link};
 use super::{DialError, Dialer, Progress, send};
 use crate::connect_string::Host;
 
 /// A response to `srvr` has about 300 bytes.
 const RESPONSE_BYTES_MAX: u64 = 4096;
+/// The probes of a round if there is only one address. A balancer may send any of them to the silent server.
+const BALANCED_PROBES: usize = 3;
+
+/// The index of a host, and one of its addresses.
+type Server = (usize, SocketAddr);
 
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Probed {
     Serving,
+    /// The server is serving, and has no peers.
+    Standalone,
     /// The server refuses connections, or has no quorum.
     Down,
     /// The server has closed the connection, as it does at its connection limit. That proves nothing either way.
@@ -40,6 +52,8 @@ impl Probed {
             Self::Down
         } else if text.is_empty() {
             Self::Closed
+        } else if text.contains("Mode: standalone") {
+            Self::Standalone
         } else {
             Self::Serving
         }
@@ -48,64 +62,105 @@ impl Probed {
 
 impl Dialer {
     /// Returns the index of a host that should replace the server that was dialled last, and makes the next attempt begin with
-    /// the address that has answered. Resolves no earlier than `wait` after `since`, and only while `is_needed`.
+    /// the address that has answered. The connection has been in the state `link` `since` then. Resolves only while `is_needed`.
     ///
-    /// The caller drops this future as soon as the current server sends anything.
+    /// The caller drops this future as soon as an established connection receives anything.
     pub(crate) async fn replacement(
         &self,
+        link: Link,
         since: Instant,
-        wait: Duration,
+        timeout: Duration,
         is_needed: impl Fn() -> bool,
     ) -> usize {
-        sleep_until(since + wait / 2).await;
+        let observe = |at, link, answers| self.silence.lock().observe(at, timeout, link, answers);
+        observe(since, Link::Active, Answers::None);
+        let answers = Mutex::new(Answers::None);
+        let mut round: Pin<Box<dyn Future<Output = ()> + Send + '_>> = Box::pin(pending());
+        let mut steps = self.steps.load(Relaxed);
         loop {
-            let next_round = Instant::now() + wait / 2;
-            let current = self.dialled.lock().clone();
-            if let Some(current) = current.filter(|_| is_needed())
-                && let Some((host, address)) = Box::pin(self.compare(&current, since, wait)).await
-                && self.dialled.lock().as_ref() == Some(&current)
-                && is_needed()
-            {
-                *self.preferred.lock() = Some(address);
-                return host;
+            tokio::select! {
+                biased;
+                () = &mut round => round = Box::pin(pending()),
+                () = sleep((timeout / 100).max(Duration::from_millis(1))) => {}
             }
-            sleep_until(next_round).await;
+            let before = std::mem::replace(&mut steps, self.steps.load(Relaxed));
+            let current = self.dialled.lock().clone();
+            let Some(current) = current.filter(|_| steps == before && is_needed()) else {
+                observe(Instant::now(), Link::Active, Answers::None);
+                continue;
+            };
+            let found = *answers.lock();
+            match observe(Instant::now(), link, found) {
+                Decision::Wait => {}
+                Decision::Probe => {
+                    *answers.lock() = Answers::None;
+                    round = Box::pin(self.probe_all(current, timeout / 32, &answers));
+                }
+                Decision::Move((host, address)) => {
+                    *self.preferred.lock() = Some(address);
+                    return host;
+                }
+            }
         }
     }
 
-    /// Runs one round of probes.
-    async fn compare(
+    /// Records that a server has answered every heartbeat, which ends the back-off between moves.
+    pub(crate) fn on_confirmed(&self) {
+        self.silence.lock().on_confirmed();
+    }
+
+    /// Runs one round of probes, and keeps `answers` up to date. A server that is down is probed again after `pause`.
+    async fn probe_all(
         &self,
-        (host, address): &(Host, SocketAddr),
-        since: Instant,
-        wait: Duration,
-    ) -> Option<(usize, SocketAddr)> {
-        if self.hosts.len() == 1 {
-            let resolved = self
-                .names
-                .resolve(host, self.connector.as_ref(), true)
-                .await;
-            resolved.ok()?.addresses.iter().find(|it| *it != address)?;
+        (host, address): (Host, SocketAddr),
+        pause: Duration,
+        answers: &Mutex<Answers<Server>>,
+    ) {
+        let host = &host;
+        if self.is_only_address(host, address).await {
+            let probes = (0..BALANCED_PROBES).map(|_| self.until_serving(host, address, pause));
+            let found = match first(probes).await {
+                Probed::Standalone => Answers::Current,
+                _ => Answers::Other((0, address)),
+            };
+            *answers.lock() = found;
+            return;
         }
         let current_responds = async {
-            while self.probe_serving(host, *address).await == Probed::Down {
-                sleep(wait / 8).await;
+            while self.probe_serving(host, address).await == Probed::Down {
+                sleep(pause).await;
             }
         };
         let other_serves = async {
             let hosts = self.hosts.iter().enumerate();
             let probes = hosts.map(|(index, host)| async move {
-                (index, self.serving_address(host, *address, wait / 8).await)
+                (index, self.serving_address(host, address, pause).await)
             });
-            let found = timeout(wait, first(probes)).await.ok()?;
-            // Servers that were paused together do not resume at the same instant.
-            sleep_until((since + wait).max(Instant::now() + wait / 4)).await;
-            Some(found)
+            let found = first(probes).await;
+            *answers.lock() = Answers::Other(found);
+            pending::<()>().await;
         };
         tokio::select! {
             biased;
-            () = current_responds => None,
-            found = other_serves => found,
+            () = current_responds => *answers.lock() = Answers::Current,
+            () = other_serves => {}
+        }
+    }
+
+    async fn is_only_address(&self, host: &Host, address: SocketAddr) -> bool {
+        if self.hosts.len() > 1 {
+            return false;
+        }
+        let resolved = self.names.resolve(host, self.connector.as_ref(), true);
+        resolved.await.is_ok_and(|it| it.addresses == [address])
+    }
+
+    async fn until_serving(&self, host: &Host, address: SocketAddr, pause: Duration) -> Probed {
+        loop {
+            match self.probe_serving(host, address).await {
+                Probed::Down | Probed::Closed => sleep(pause).await,
+                serving => return serving,
+            }
         }
     }
 
@@ -125,9 +180,7 @@ impl Dialer {
         };
         let others = resolved.addresses.into_iter().filter(|it| *it != current);
         let probes = others.map(|address| async move {
-            while self.probe_serving(host, address).await != Probed::Serving {
-                sleep(pause).await;
-            }
+            self.until_serving(host, address, pause).await;
             address
         });
         first(probes).await

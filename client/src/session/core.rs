@@ -452,7 +452,6 @@ impl Core {
                 self.waiting.push_front(again);
             }
             self.in_flight.push_back(up.sends(xid, call, now, sent));
-            self.lease.sent(sent);
         }
         self.queue.release(released);
         for path in unwanted {
@@ -511,16 +510,11 @@ impl Core {
         }
     }
 
-    /// If a ping is unanswered, returns when the silence began and how long a lock holder should
-    /// tolerate it.
-    ///
-    /// A ping is sent at most a sixth of the timeout after the last confirmation, and work is
-    /// stopped at two thirds. Waiting a quarter leaves another quarter for failing over. A new
-    /// connection gets twice as long, so that unsuccessful failovers back off.
+    /// If a ping is unanswered, returns when the silence began, and the session timeout.
     pub(crate) fn silence(&self) -> Option<(Instant, Duration)> {
         let up = self.up.as_ref()?;
         let since = up.pings.front()?.at.max(up.last_heard);
-        Some((since, up.timeout / if up.has_ponged { 4 } else { 2 }))
+        Some((since, up.timeout))
     }
 
     /// Returns true if only writes confirm the lease, because a deposed ZooKeeper leader still answers a `sync`.
@@ -582,7 +576,6 @@ impl Core {
             });
             // Cannot fail: a ping has no variable-length field.
             write_ping(out).ok();
-            self.lease.sent(sent);
             if self.queue.is_lease_kept() {
                 self.heartbeat(now, sent, out);
             }

@@ -7,8 +7,8 @@
 //! - Quorate acknowledges a ping only after the leader has counted it, so the ping's own send time counts.
 //! - An Apache ZooKeeper server answers pings locally, and reports them to its leader at the leader's next ping, every
 //!   half tick. The response to a `sync` shows that the leader was reachable after the `sync` was sent, so every
-//!   request sent at least half a tick earlier has been reported. A timeout is at least two ticks, so a quarter of it
-//!   is a safe margin: the last request sent that much earlier counts.
+//!   request answered at least half a tick earlier has been reported. A timeout is at least two ticks, so a quarter of it
+//!   is a safe margin: the send time of the last request answered that much earlier counts.
 //! - A deposed ZooKeeper leader still answers a `sync` and resumes sessions. While a lock is in use, only a write
 //!   shows that the leader could be reached, and a resumption counts only once a later response has shown that.
 //!
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::platform::since_boot;
 
 /// The number of send times kept until a proof covers them. They span two thirds of the timeout, however busy the
-/// client is. Only a send time that precedes a proof by a quarter of the timeout counts.
+/// client is. Only a request whose response precedes a proof by a quarter of the timeout counts.
 const SENT_MAX: usize = 16;
 /// A send time within `timeout / SENT_PARTS` of the last recorded one is not recorded.
 const SENT_PARTS: u32 = 24;
@@ -119,8 +119,8 @@ impl LeaseCell {
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     timeout: Duration,
-    /// When requests were sent, in order.
-    sent: VecDeque<LeaseInstant>,
+    /// When requests were sent and answered, in order.
+    sent: VecDeque<(LeaseInstant, LeaseInstant)>,
     proven: Option<LeaseInstant>,
     /// The granted timeout and the send time of a handshake that is not confirmed yet.
     resumed: Option<(Duration, LeaseInstant)>,
@@ -158,16 +158,17 @@ impl Lease {
         self.sent.clear();
     }
 
-    /// Records the send time of a request, which the server counts as a heartbeat.
-    pub(crate) fn sent(&mut self, now: LeaseInstant) {
-        let is_covered = |last: &LeaseInstant| now.since(*last) < self.timeout / SENT_PARTS;
+    /// Records that a request, which the server counts as a heartbeat, was answered `took` after it was `sent`.
+    pub(crate) fn answered(&mut self, sent: LeaseInstant, took: Duration) {
+        let is_covered =
+            |(last, _): &(LeaseInstant, _)| sent.since(*last) < self.timeout / SENT_PARTS;
         if self.sent.back().is_some_and(is_covered) {
             return;
         }
         if self.sent.len() == SENT_MAX {
             self.sent.pop_front();
         }
-        self.sent.push_back(now);
+        self.sent.push_back((sent, sent.after(took)));
     }
 
     /// Records that the leader has counted the request sent at `sent`. A proof after the session's end has no effect.
@@ -182,8 +183,12 @@ impl Lease {
     pub(crate) fn prove_reached(&mut self, sent: LeaseInstant) {
         self.confirm_resumption();
         let told = sent.before(self.timeout / 4);
-        let counted = self.sent.iter().rev().find(|&&sent| sent <= told).copied();
-        if let Some(counted) = counted {
+        let counted = self
+            .sent
+            .iter()
+            .rev()
+            .find(|(_, answered)| *answered <= told);
+        if let Some(&(counted, _)) = counted {
             self.prove(counted);
         }
     }
@@ -196,6 +201,7 @@ impl Lease {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vectors::{list, load, millis};
 
     fn at(ms: u64) -> LeaseInstant {
         LeaseInstant(Moment::Boot(Duration::from_millis(ms)))
@@ -218,26 +224,36 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_proves_only_what_was_sent_a_quarter_of_the_timeout_before() {
-        let mut lease = lease();
-        for ms in [10_100, 10_300, 10_500] {
-            lease.sent(at(ms));
+    fn deadlines_match_the_shared_vectors() {
+        for trace in load("lease") {
+            let (mut lease, heartbeats) = (Lease::default(), list(&trace["heartbeats"]));
+            lease.attached(millis(&heartbeats[0]["timeout"]), at(0));
+            for beat in heartbeats {
+                let time = |key: &str| at(0).after(millis(&beat[key]));
+                if millis(&beat["timeout"]) != lease.timeout {
+                    lease.resumed_unconfirmed(millis(&beat["timeout"]), at(0));
+                }
+                if trace["server"] == "quorate" {
+                    lease.prove(time("sent"));
+                } else {
+                    lease.answered(time("sent"), time("answered").since(time("sent")));
+                    lease.prove_reached(time("sent"));
+                }
+                assert_eq!(
+                    lease.deadline(),
+                    Some(time("leaseEnd")),
+                    "{}: {beat}",
+                    trace["name"]
+                );
+            }
         }
-        lease.prove_reached(at(10_500));
-        assert_eq!(
-            lease.deadline(),
-            Some(at(11_100)),
-            "10,250 and before are told"
-        );
-        lease.prove_reached(at(10_550));
-        assert_eq!(lease.deadline(), Some(at(11_300)));
     }
 
     #[test]
     fn a_client_that_is_busy_proves_as_much_as_one_that_is_idle() {
         let mut lease = lease();
         for ms in 10_000..11_000 {
-            lease.sent(at(ms));
+            lease.answered(at(ms), Duration::ZERO);
         }
         lease.prove_reached(at(11_000));
         let deadline = lease.deadline().expect("it was proven");

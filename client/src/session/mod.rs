@@ -10,4 +10,6 @@ pub(crate) mod task;
 pub(crate) mod ticket;
 #[cfg(unix)]
 pub(crate) mod ticket_file;
+#[cfg(unix)]
+pub(crate) mod ticket_lock;
 mod window;

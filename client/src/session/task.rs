@@ -26,6 +26,7 @@ use super::state::SessionState;
 use super::ticket::SessionTicket;
 use crate::connect_string::Host;
 use crate::dial::hosts::Hosts;
+use crate::dial::silence::Link;
 use crate::dial::{DialError, Dialer, Dialled, Failed};
 use crate::environment::{Clock, Process, Randomness};
 use crate::metrics::Metrics;
@@ -55,8 +56,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// read-only one. These match ZooKeeper's clients.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The longest that a handshake waits for a silent server while another one is serving, if a lock depends on it.
-const SILENT_HANDSHAKE_MAX: Duration = Duration::from_secs(2);
+/// A longer session waits no longer for a silent handshake than one with this timeout: two seconds at first.
+const SILENT_HANDSHAKE_TIMEOUT_MAX: Duration = Duration::from_secs(32);
 
 /// What a client does when its session expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -316,8 +317,8 @@ impl Task {
             let request = self.core.connect_request();
             let dialer = Arc::clone(&self.dialer);
             let limit = self.attempt_timeout();
-            let wait = (self.core.timeout() / 8).min(SILENT_HANDSHAKE_MAX);
-            let replacement = self.replacement(Some((Instant::now(), wait)));
+            let timeout = self.core.timeout().min(SILENT_HANDSHAKE_TIMEOUT_MAX);
+            let replacement = self.replacement(Link::Handshake, Some((Instant::now(), timeout)));
             let attempt = Box::pin(async {
                 tokio::select! {
                     biased;
@@ -366,9 +367,10 @@ impl Task {
         }
     }
 
-    /// Resolves with a host that should replace the current one, given when its `silence` began and how long it may last.
+    /// Resolves with a host that should replace the current one, given when its `silence` began and the session timeout.
     fn replacement(
         &self,
+        link: Link,
         silence: Option<(Instant, Duration)>,
     ) -> impl Future<Output = usize> + use<> {
         let silence = silence.filter(|_| self.leaves_silent_server);
@@ -376,11 +378,11 @@ impl Task {
         // A program that connects in order to take a lock cannot be waiting for it yet.
         let is_first = self.core.session().is_none() && queue.is_lease_kept();
         async move {
-            let Some((since, wait)) = silence else {
+            let Some((since, timeout)) = silence else {
                 return std::future::pending().await;
             };
             let is_needed = || is_first || queue.locks.any();
-            dialer.replacement(since, wait, is_needed).await
+            dialer.replacement(link, since, timeout, is_needed).await
         }
     }
 
@@ -491,11 +493,14 @@ impl Task {
         let mut tick = self.core.next_tick(Instant::now());
         let mut timer = std::pin::pin!(sleep_until(tick));
         let mut silence = None;
-        let mut replacement = std::pin::pin!(self.replacement(silence));
+        let mut replacement = std::pin::pin!(self.replacement(Link::Silent, silence));
         loop {
             if silence != self.core.silence() {
                 silence = self.core.silence();
-                replacement.set(self.replacement(silence));
+                if silence.is_none() {
+                    self.dialer.on_confirmed();
+                }
+                replacement.set(self.replacement(Link::Silent, silence));
             }
             self.core.accept(&mut out);
             let now = Instant::now();

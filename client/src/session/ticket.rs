@@ -69,7 +69,9 @@ impl FromStr for SessionTicket {
     type Err = InvalidTicket;
 
     fn from_str(text: &str) -> Result<Self, InvalidTicket> {
-        let mut parts = text.trim().splitn(3, '-');
+        // A writer that cannot take an `flock` adds this prefix, so that release 0.5, which checks no other lock, refuses the ticket.
+        let text = text.trim();
+        let mut parts = text.strip_prefix("fcntl:").unwrap_or(text).splitn(3, '-');
         let mut number = || {
             let digits = parts.next().ok_or(InvalidTicket)?;
             let number = u64::from_str_radix(digits, 16).map_err(|_| InvalidTicket)?;

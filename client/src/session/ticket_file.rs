@@ -1,20 +1,20 @@
 //! A file with the ticket of a client's current session, for the supervisor of the process.
 //!
-//! Two files beside it carry `flock`s, which the kernel releases however a process dies. The owner holds `FILE.lock`
-//! exclusively. It also holds `FILE.busy` shared, through a descriptor that its children inherit, so that lock is free only
+//! Two files beside it carry locks, which the kernel releases however a process dies. The owner holds `FILE.lock`
+//! as a [`TicketLock`]. It also holds `FILE.busy` shared, through a descriptor that its children inherit, so that lock is free only
 //! when all of them have exited. A restarted owner can take the first lock while children of the old one are still stopping.
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
-use rustix::io::{Errno, FdFlags, fcntl_setfd};
+use rustix::io::{FdFlags, fcntl_setfd};
 use tokio::task::JoinHandle;
 
+use super::ticket_lock::{TicketLock, is_granted, open};
 use crate::{Client, SessionState, SessionTicket};
 
 /// Keeps the [ticket](SessionTicket) of a client's current session in a file, so that a supervisor can release the locks of
@@ -40,7 +40,7 @@ pub struct TicketFile {
     /// Taken by the drop, after which nothing is written.
     path: Arc<Mutex<Option<PathBuf>>>,
     follower: JoinHandle<()>,
-    _locks: [File; 2],
+    _locks: (TicketLock, File),
 }
 
 /// An error from [`TicketFile::keep`].
@@ -73,8 +73,11 @@ impl TicketFile {
     /// [`TicketFileError`]. A failure to write a later ticket is logged.
     pub fn keep(client: &Client, path: impl AsRef<Path>) -> Result<Self, TicketFileError> {
         let path = path.as_ref();
-        let owner = lock(path, ".lock", FlockOperation::NonBlockingLockExclusive)?;
-        let busy = lock(path, ".busy", FlockOperation::NonBlockingLockShared)?;
+        let owner = lock(path, ".lock", TicketLock::try_take)?;
+        let busy = lock(path, ".busy", |name| {
+            let file = open(name)?;
+            Ok(is_granted(flock(&file, FlockOperation::NonBlockingLockShared))?.then_some(file))
+        })?;
         fcntl_setfd(&busy, FdFlags::empty()).map_err(|error| failed(path, error.into()))?;
         let (mut states, ticket) = (client.states(), client.ticket());
         if let Some(ticket) = &ticket {
@@ -100,7 +103,7 @@ impl TicketFile {
             client: client.clone(),
             path,
             follower: client.process().spawn(follow),
-            _locks: [owner, busy],
+            _locks: (owner, busy),
         })
     }
 }
@@ -119,20 +122,17 @@ impl Drop for TicketFile {
     }
 }
 
-fn lock(ticket: &Path, suffix: &str, how: FlockOperation) -> Result<File, TicketFileError> {
+fn lock<T>(
+    ticket: &Path,
+    suffix: &str,
+    take: impl FnOnce(&Path) -> io::Result<Option<T>>,
+) -> Result<T, TicketFileError> {
     let mut name = ticket.as_os_str().to_owned();
     name.push(suffix);
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(false);
-    let file = options.mode(0o600).open(&name);
-    let file = file.map_err(|error| failed(name.as_ref(), error))?;
-    match flock(&file, how) {
-        Ok(()) => Ok(file),
-        Err(Errno::WOULDBLOCK) => Err(TicketFileError::InUse {
-            path: ticket.to_owned(),
-        }),
-        Err(error) => Err(failed(name.as_ref(), error.into())),
-    }
+    let taken = take(name.as_ref()).map_err(|error| failed(name.as_ref(), error))?;
+    taken.ok_or_else(|| TicketFileError::InUse {
+        path: ticket.to_owned(),
+    })
 }
 
 fn failed(path: &Path, source: io::Error) -> TicketFileError {

@@ -69,6 +69,7 @@ impl Core {
             let took = up.last_heard.saturating_duration_since(flight.at);
             let cost = flight.call.cost();
             up.window.answered(cost, flight.number, up.requests, took);
+            self.lease.answered(flight.sent, took);
         }
         if header.err == ErrorCode::SessionExpired.code() {
             flight.call.answer_over(Over::Expired);
@@ -171,6 +172,9 @@ impl Core {
             // All events up to it have come: a watch of which nothing is heard has not missed that much.
             self.last_zxid.fetch_max(zxid.0, Relaxed);
             self.lease.prove(ping.sent);
+        } else {
+            let took = up.last_heard.saturating_duration_since(ping.at);
+            self.lease.answered(ping.sent, took);
         }
         Ok(())
     }

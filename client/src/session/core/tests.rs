@@ -613,10 +613,10 @@ fn any_byte_restarts_the_silence_and_the_response_to_the_ping_ends_it() {
         .core
         .tick(bench.now, sent, &mut bench.out)
         .expect("in time");
-    assert_eq!(bench.core.silence(), Some((bench.now, TIMEOUT / 4)));
+    assert_eq!(bench.core.silence(), Some((bench.now, TIMEOUT)));
     bench.now += TIMEOUT / 5;
     bench.reply(xid, 0, b"").expect("in flight");
-    assert_eq!(bench.core.silence(), Some((bench.now, TIMEOUT / 4)));
+    assert_eq!(bench.core.silence(), Some((bench.now, TIMEOUT)));
     bench.reply(Xid::PING.0, 0, b"").expect("in flight");
     assert_eq!(bench.core.silence(), None);
 }

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
-use quorate_client::environment::{Clock, Process};
+use quorate_client::environment::{Clock, Connection, Connector, Pending, Process};
 use quorate_client::metrics::Metrics;
-use quorate_client::{Client, ClientBuilder, SessionState};
+use quorate_client::{Client, ClientBuilder, Host, SessionState};
 use quorate_recipes::Mutex;
 use quorate_sim::calm;
 use quorate_sim::ensemble::{Ensemble, node};
@@ -35,8 +35,12 @@ fn builder(ensemble: &Ensemble, seed: u64) -> ClientBuilder {
         .ids()
         .into_iter()
         .map(|id| Ensemble::client_address(id).to_string());
-    Client::builder(&Vec::from_iter(hosts).join(","))
+    simulated(&Vec::from_iter(hosts).join(","), seed)
         .connector(Through(ensemble.network.of(CLIENTS)))
+}
+
+fn simulated(hosts: &str, seed: u64) -> ClientBuilder {
+    Client::builder(hosts)
         .clock(Clock::tokio(UNIX_EPOCH))
         .seed(seed)
         .process(Process::simulated())
@@ -255,4 +259,74 @@ fn a_first_connection_for_a_lock_passes_over_a_silent_server() {
             }
         },
     );
+}
+
+/// One address that sends successive connections to `routes`, and all later ones to the last of those.
+#[derive(Debug)]
+struct Balancer {
+    network: Through,
+    routes: Vec<SocketAddr>,
+    turn: AtomicUsize,
+}
+
+impl Connector for Balancer {
+    fn resolve<'a>(&'a self, host: &'a Host) -> Pending<'a, Vec<SocketAddr>> {
+        self.network.resolve(host)
+    }
+
+    fn connect<'a>(&'a self, host: &'a Host, _: SocketAddr) -> Pending<'a, Box<dyn Connection>> {
+        let turn = self.turn.fetch_add(1, Relaxed).min(self.routes.len() - 1);
+        self.network.connect(host, self.routes[turn])
+    }
+}
+
+fn balanced(ensemble: &Ensemble, routes: &[u64]) -> ClientBuilder {
+    simulated(&Ensemble::client_address(1).to_string(), 1).connector(Balancer {
+        network: Through(ensemble.network.of(CLIENTS)),
+        routes: Vec::from_iter(routes.iter().copied().map(Ensemble::client_address)),
+        turn: AtomicUsize::new(0),
+    })
+}
+
+#[test]
+fn behind_one_address_a_holder_survives_two_more_connections_to_the_silent_server() {
+    calm::with_ensemble(
+        1,
+        (0, 1),
+        calm::settings(3),
+        async |mut ensemble, leader| {
+            let silent = leader % 3 + 1;
+            // A session's connection, and then a round of probes.
+            let attempt = [silent, silent, silent, leader];
+            let mut holders = Vec::new();
+            for count in 1..=3 {
+                let client = balanced(&ensemble, &attempt.repeat(count)).connect().await;
+                let lock = Mutex::new(&client.expect("a session"), &format!("/held-{count}"));
+                holders.push(lock.acquire().await.expect("a free lock"));
+            }
+            ensemble.freeze(silent);
+            sleep(TIMEOUT).await;
+            let stopped = Vec::from_iter(holders.iter().map(|it| it.lease().is_stopping()));
+            assert_eq!(stopped, [false; 3]);
+        },
+    );
+}
+
+#[test]
+fn behind_one_address_a_holder_stays_if_all_servers_are_silent_or_equally_slow() {
+    calm::with_ensemble(1, (0, 1), calm::settings(3), async |ensemble, leader| {
+        let disconnects = Arc::<Disconnects>::default();
+        let builder = balanced(&ensemble, &[leader, leader % 3 + 1]).metrics(disconnects.clone());
+        let lock = Mutex::new(&builder.connect().await.expect("a session"), "/held");
+        let guard = lock.acquire().await.expect("a free lock");
+        let ways = ways_between(CLIENTS, ensemble.ids().into_iter().map(node));
+        ensemble.network.block(&ways);
+        sleep(TIMEOUT * 9 / 20).await;
+        ensemble.network.unblock(|_| true);
+        sleep(TIMEOUT / 2).await;
+        ensemble.network.slow_down(&ways, Some(TIMEOUT * 3 / 20));
+        sleep(TIMEOUT).await;
+        let seen = (disconnects.0.load(Relaxed), guard.lease().is_stopping());
+        assert_eq!(seen, (0, false));
+    });
 }
