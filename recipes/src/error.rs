@@ -68,6 +68,18 @@ pub enum Error {
         /// How long the caller waited.
         waited: Duration,
     },
+    /// The ensemble did not respond within the [wait limit](crate::Acquire::wait_for_holder), or within a session timeout if that
+    /// is longer. The lock may be free.
+    #[error(
+        "{path} was not acquired, because the ensemble is unavailable (waited {waited:.1?}): check the servers and the network, and retry"
+    )]
+    #[non_exhaustive]
+    Unavailable {
+        /// The recipe's path.
+        path: String,
+        /// How long the caller waited.
+        waited: Duration,
+    },
     /// The lock is free, but its last holder was lost and the lock delay has not passed. See
     /// [`Acquire::report_lock_delay`](crate::Acquire::report_lock_delay).
     #[error(

@@ -29,7 +29,7 @@
 //!
 //! async fn handle_order(client: &Client, order: u64) -> Result<(), Error> {
 //!     let lock = Mutex::new(client, &format!("/orders/{order}")).delete_when_idle();
-//!     let request = lock.acquire().wait_at_most(Duration::from_secs(5));
+//!     let request = lock.acquire().wait_for_holder(Duration::from_secs(5));
 //!     request.run(async |lease| {
 //!         let token = lease.token().get();
 //!         let receipt = lease.spawn(async move { println!("mailing the receipt for order {order}") });

@@ -9,4 +9,6 @@ pub(crate) mod periodic_job;
 pub(crate) mod periods;
 pub(crate) mod run;
 pub(crate) mod status;
+#[cfg(test)]
+mod tests;
 mod zone;

@@ -291,7 +291,8 @@ impl PeriodicJob {
         if last.as_ref().is_some_and(|last| last.covers(&period.name)) {
             return Ok(None);
         }
-        let status = JobStatus::begin(last, &period, lease, self.options.client().clock().wall());
+        let runner = (lease.identity(), lease.token().get());
+        let status = JobStatus::begin(last, &period, runner, self.options.client().clock().wall());
         JobRun::begin(lease.clone(), &self.path, status, version)
             .await
             .map(Some)
@@ -427,7 +428,8 @@ impl PeriodicJob {
                 "abandoning a failed period because a later one is due"
             );
         }
-        let status = JobStatus::begin(last, &chosen, &lease, clock.wall());
+        let runner = (lease.identity(), lease.token().get());
+        let status = JobStatus::begin(last, &chosen, runner, clock.wall());
         let run = JobRun::begin(lease.clone(), &self.path, status, version).await?;
         lease.suspend_progress(false);
         tracing::info!(

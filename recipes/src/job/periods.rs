@@ -206,29 +206,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn compare_orders_embedded_numbers_by_value() {
-        let names = [
-            "",
-            "2026-12-9",
-            "2026-12-10",
-            "2026-12-10T05:00:00Z",
-            "2026-12-11",
-            "2026-W9",
-            "2026-W10",
-            "2027-01-01",
-            "99999999999999999999999",
-            "a",
-        ];
-        for (at, one) in names.iter().enumerate() {
-            for (other_at, other) in names.iter().enumerate() {
-                assert_eq!(compare(one, other), at.cmp(&other_at), "{one} {other}");
-            }
-        }
-        assert_eq!(compare("2026-W09", "2026-W9"), Ordering::Equal);
-        assert_eq!(compare("0", "00"), Ordering::Equal);
-    }
-
     proptest! {
         #[test]
         fn compare_is_a_total_order(a in "[0-2a-]{0,6}", b in "[0-2a-]{0,6}", c in "[0-2a-]{0,6}") {

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::Error;
 use crate::job::periods::{Period, compare};
 use crate::shared::directory::{Kind, refuse_others};
-use crate::{Error, Lease};
 
 /// Maximum number of characters stored from a failure's message.
 const ERROR_CHARS_MAX: usize = 1_000;
@@ -143,7 +143,7 @@ impl JobStatus {
     pub(crate) fn begin(
         last: Option<Self>,
         period: &Period,
-        lease: &Lease,
+        (identity, token): (&str, u64),
         now: SystemTime,
     ) -> Self {
         let last_done = last.as_ref().and_then(|last| last.last_done.clone());
@@ -160,8 +160,8 @@ impl JobStatus {
             utc_period: period.utc_name.clone(),
             state: JobState::Running,
             attempt: attempt.saturating_add(1),
-            identity: lease.identity().to_owned(),
-            token: lease.token().get(),
+            identity: identity.to_owned(),
+            token,
             began: now,
             seconds: None,
             error,
@@ -286,30 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn next_resumes_unfinished_periods_and_never_repeats_completed_ones() {
-        use JobState::{Done, Failed, Running, Stopped};
-        let none: Option<&str> = None;
-        assert_eq!(next(None, Some("2"), 3), Some("2"));
-        assert_eq!(next(None, none, 3), none);
-        for (state, attempt, due, expected) in [
-            (Done, 1, Some("1"), none),
-            (Done, 1, Some("2"), none),
-            (Done, 1, Some("3"), Some("3")),
-            (Done, 9, None, None),
-            (Running, 1, Some("3"), Some("2")),
-            (Stopped, 0, Some("3"), Some("2")),
-            (Failed, 1, None, Some("2")),
-            (Failed, 2, Some("3"), Some("2")),
-            // With its attempts exhausted, a period is abandoned only if a later one is due.
-            (Failed, 3, Some("3"), Some("3")),
-            (Running, 3, Some("3"), Some("3")),
-            (Failed, 3, Some("2"), Some("2")),
-            (Failed, 3, Some("1"), Some("2")),
-            (Failed, 3, None, Some("2")),
-        ] {
-            let last = status("2", state, attempt);
-            let found = next(Some(&last), due, 3);
-            assert_eq!(found, expected, "{state:?} {attempt} {due:?}");
+    fn without_a_due_period_only_an_unfinished_one_is_next() {
+        assert_eq!(next(None, None, 3), None);
+        for (state, expected) in [(JobState::Done, None), (JobState::Failed, Some("2"))] {
+            for attempt in [2, 3] {
+                assert_eq!(next(Some(&status("2", state, attempt)), None, 3), expected);
+            }
         }
     }
 

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use quorate_client::SessionId;
 use quorate_client::internal::LockUse;
+use quorate_client::{Error as ClientError, SessionId};
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
@@ -36,6 +36,8 @@ use crate::shared::waiting::{FAR, while_connected};
 const HOLDER_LIMIT: Duration = Duration::from_secs(1);
 /// The maximum number of reads of the holder within `HOLDER_LIMIT`.
 const HOLDER_READS: u32 = 20;
+/// The delay before a request that had no connection is repeated within its wait limit.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A pending request for a lock or permit. Awaiting it returns a [`Guard`].
 ///
@@ -45,7 +47,8 @@ const HOLDER_READS: u32 = 20;
 ///
 /// - [`Error::WouldBlock`] or [`Error::HeldByAnother`] if the wait was limited and another client
 ///   holds the lock.
-/// - [`Error::TimedOut`] if the wait limit passed but no holder was found, for example because the
+/// - [`Error::Unavailable`] if the ensemble did not respond within [`Acquire::wait_for_holder`].
+/// - With the other limits, [`Error::TimedOut`] if no holder was found, for example because the
 ///   servers were slow; [`quorate_client::Error::Disconnected`] if there was no connection.
 /// - [`Error::LockDelay`], after [`Acquire::report_lock_delay`].
 /// - [`Error::OtherRecipe`] or [`Error::Foreign`] if the path does not belong to this recipe.
@@ -56,8 +59,8 @@ const HOLDER_READS: u32 = 20;
 /// - [`Error::Timing`] if the session timeout is too short for the timing settings.
 /// - [`Error::NoWatchdog`].
 /// - A rejection by the server, such as an ACL or quota error.
-/// - [`quorate_client::Error::TimedOut`] if a request had no connection for a whole session
-///   timeout. A contender that is only waiting in the queue survives such an outage.
+/// - [`quorate_client::Error::TimedOut`] if, without a wait limit, a request had no connection
+///   for a whole session timeout. A contender that is only waiting in the queue survives such an outage.
 #[derive(Clone, Debug)]
 #[must_use = "the lock is not requested before `.await`"]
 pub struct Acquire {
@@ -87,16 +90,6 @@ impl Acquire {
     }
 
     wait_limits!();
-
-    /// Waits at most `limit` for other holders. Unlike [`try_now`](Self::try_now) and [`wait_at_most`](Self::wait_at_most), it
-    /// takes a free lock during a server's restart or failure, because reconnecting may take up to a session timeout.
-    ///
-    /// With a zero `limit`, it tries once, and waits out a lock delay if it is first in the queue. With any other, it fails with
-    /// [`Error::LockDelay`] if the delay outlasts the limit.
-    pub fn wait_for_holder(mut self, limit: Duration) -> Self {
-        self.wait_limit = WaitLimit::ForHolder(limit);
-        self
-    }
 
     /// Fails with [`Error::LockDelay`] if only a lock delay prevents the grant. By default, [`try_now`](Self::try_now) then returns
     /// [`Error::WouldBlock`] with the lost holder, and [`wait_at_most`](Self::wait_at_most) returns [`Error::TimedOut`].
@@ -180,7 +173,11 @@ impl Acquire {
             obstacle = expired => obstacle?,
             error = self.disconnected_after(limit) => return Err(error),
         };
-        Err(self.late(limit, obstacle, schedule).await)
+        Err(match self.late(limit, obstacle, schedule).await {
+            Error::Client(error) if confirms && error.is_retryable() => self.unavailable(&waiting),
+            Error::TimedOut { .. } if confirms => self.unavailable(&waiting),
+            error => error,
+        })
     }
 
     /// Resolves if `limit` also bounds the wait for a connection, has passed, and there is no connection.
@@ -242,6 +239,13 @@ impl Acquire {
         }
     }
 
+    fn unavailable(&self, waiting: &Waiting) -> Error {
+        Error::Unavailable {
+            path: self.options.line.path.clone(),
+            waited: waiting.since.elapsed(),
+        }
+    }
+
     /// Returns the error that explains why the lock was not acquired within `waited`.
     async fn late(&self, waited: Duration, obstacle: Obstacle, schedule: Schedule) -> Error {
         let (client, path) = (self.options.client(), &self.options.line.path);
@@ -260,6 +264,14 @@ impl Acquire {
         let limit = HOLDER_LIMIT.min(schedule.session_timeout);
         match tokio::time::timeout(limit, self.in_the_way()).await {
             Ok(Ok(Some(holder))) => self.held_by(holder, waited),
+            // The servers respond, and the lock is passing between contenders ahead of this request.
+            Ok(Ok(None)) if matches!(self.wait_limit, WaitLimit::ForHolder(_)) => {
+                Error::HeldByAnother {
+                    path: path.clone(),
+                    holder: String::new(),
+                    waited,
+                }
+            }
             _ => Error::TimedOut { waited },
         }
     }
@@ -329,6 +341,13 @@ impl Acquire {
             let session = line.client.session();
             match self.attempt(waiting).await {
                 Ok(guard) => return Ok(guard),
+                // The wait limit ends these retries.
+                Err(Error::Client(
+                    ClientError::Disconnected { .. } | ClientError::TimedOut { .. },
+                )) if matches!(self.wait_limit, WaitLimit::ForHolder(_)) => {
+                    waiting.set(Obstacle::Servers);
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
                 Err(error) => {
                     let policy = self.options.on_session_loss;
                     after_loss(&line.client, session, policy, error).await?;

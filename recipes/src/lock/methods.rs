@@ -84,15 +84,26 @@ macro_rules! run_methods {
 /// The limits on waiting, for a pending request with `self.wait_limit`.
 macro_rules! wait_limits {
     () => {
+        /// Waits at most `limit` for other holders, and then fails with [`Error::HeldByAnother`](crate::Error::HeldByAnother). If
+        /// the ensemble does not respond, it fails with [`Error::Unavailable`](crate::Error::Unavailable) after `limit`, but after
+        /// no less than a session timeout, so that one failed server does not refuse a free lock.
+        ///
+        /// With a zero `limit`, it tries once and fails with [`Error::WouldBlock`](crate::Error::WouldBlock), but waits out a lock
+        /// delay. With any other, it fails with [`Error::LockDelay`](crate::Error::LockDelay) if the delay outlasts the limit.
+        pub fn wait_for_holder(mut self, limit: std::time::Duration) -> Self {
+            self.wait_limit = $crate::lock::wait_queue::wait_limit::WaitLimit::ForHolder(limit);
+            self
+        }
+
         /// Fails immediately instead of waiting if another client holds or is queued for a requested lock, or
-        /// if there is no connection.
+        /// if there is no connection. Prefer [`wait_for_holder`](Self::wait_for_holder), which survives a server's restart.
         pub fn try_now(mut self) -> Self {
             self.wait_limit = $crate::lock::wait_queue::wait_limit::WaitLimit::DoNotWait;
             self
         }
 
         /// Waits at most `limit` for other holders and for a connection. Completing an attempt on a free lock, or reading the
-        /// holder for the error, may take another second for each lock.
+        /// holder for the error, may take another second for each lock. Prefer [`wait_for_holder`](Self::wait_for_holder).
         pub fn wait_at_most(mut self, limit: std::time::Duration) -> Self {
             self.wait_limit = $crate::lock::wait_queue::wait_limit::WaitLimit::AtMost(limit);
             self

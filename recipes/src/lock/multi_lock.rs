@@ -102,6 +102,8 @@ impl MultiLock {
 
 /// A pending request for several locks. Awaiting it returns a [`MultiGuard`].
 ///
+/// A wait limit applies to all the locks together.
+///
 /// Cancel safe: dropping the future at any point releases the locks acquired so far.
 ///
 /// # Errors
@@ -135,7 +137,8 @@ impl AcquireAll {
     async fn acquire(self) -> Result<MultiGuard, Error> {
         let asked = in_order(self.locks)?;
         let until = match self.wait_limit {
-            WaitLimit::AtMost(limit) => {
+            WaitLimit::ForHolder(Duration::ZERO) => None,
+            WaitLimit::AtMost(limit) | WaitLimit::ForHolder(limit) => {
                 // Of several clients, on the clock of the first.
                 let client = &asked[0].options.line.client;
                 Some((client.clock().lease_now().after(limit), limit))
@@ -194,9 +197,13 @@ async fn all_of(
     let mut held: Vec<Guard> = Vec::with_capacity(asked.len());
     for acquire in asked {
         let mut acquire = acquire.clone();
-        acquire.wait_limit = match until {
-            Some((until, _)) => WaitLimit::AtMost(until.remaining()),
-            None => wait_limit,
+        acquire.wait_limit = match (wait_limit, until) {
+            // Zero would turn the request into a try.
+            (WaitLimit::ForHolder(_), Some((until, _))) => {
+                WaitLimit::ForHolder(until.remaining().max(Duration::from_nanos(1)))
+            }
+            (_, Some((until, _))) => WaitLimit::AtMost(until.remaining()),
+            (_, None) => wait_limit,
         };
         let leases: Vec<&Lease> = held.iter().map(Guard::lease).collect();
         let policy = acquire.options.on_session_loss;

@@ -4,4 +4,6 @@ pub(crate) mod directory;
 pub(crate) mod mark;
 pub(crate) mod retry;
 pub(crate) mod sequence;
+#[cfg(test)]
+pub(crate) mod vectors;
 pub(crate) mod waiting;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use quorate_client::Client;
-use quorate_recipes::{Error, Mutex, Semaphore};
+use quorate_recipes::{Election, Error, MultiLock, Mutex, Semaphore};
 use quorate_testing::{OpCode, TestServer, Which};
 
 use crate::setup::{SOON, connect, connect_for, names, soon, start, until};
@@ -232,4 +232,64 @@ async fn a_grant_that_was_broken_while_its_response_was_lost_does_not_count() {
     server.refuse_connections(false).await;
     let _guard = soon("the grant", waiter).await.unwrap().unwrap();
     assert_eq!(names(&operator, "/lock").await.len(), 1);
+}
+
+/// Requests `/b`, both `/a` and `/b`, and the leadership of `/e`.
+async fn request_each_kind(client: &Client, limit: Duration) -> [Result<(), Error>; 3] {
+    let [a, b] = ["/a", "/b"].map(|path| Mutex::new(client, path));
+    let election = Election::new(client, "/e");
+    let (one, both, led) = tokio::join!(
+        b.acquire().wait_for_holder(limit).run(async |_| ()),
+        MultiLock::new([a, b])
+            .acquire()
+            .wait_for_holder(limit)
+            .run(async |_| ()),
+        election.campaign_for_holder(limit, ""),
+    );
+    [one, both, led.map(drop)]
+}
+
+#[tokio::test]
+async fn the_wait_limit_reports_a_taken_lock_as_taken() {
+    let server = TestServer::start().await.unwrap();
+    let client = connect_for(&server, SOON).await;
+    let _guard = Mutex::new(&client, "/b").acquire().await.unwrap();
+    let _leadership = Election::new(&client, "/e").campaign("").await.unwrap();
+    for tried in request_each_kind(&client, Duration::ZERO).await {
+        assert!(matches!(tried, Err(Error::WouldBlock { .. })), "{tried:?}");
+    }
+    let limit = Duration::from_millis(20);
+    for late in request_each_kind(&client, limit).await {
+        assert!(
+            matches!(late, Err(Error::HeldByAnother { waited, .. }) if waited == limit),
+            "{late:?}"
+        );
+    }
+    assert!(names(&client, "/a").await.is_empty());
+}
+
+#[tokio::test]
+async fn the_wait_limit_reports_an_outage_after_the_limit_or_the_session_timeout() {
+    let server = TestServer::start().await.unwrap();
+    let client = connect_for(&server, Duration::from_secs(1)).await;
+    let timeout = client.session_timeout();
+    server.hang(true);
+    let check = async |limit: Duration| {
+        for late in request_each_kind(&client, limit).await {
+            // The requests begin a moment apart.
+            let least = limit.max(timeout).mul_f64(0.9);
+            assert!(
+                matches!(late, Err(Error::Unavailable { waited, .. }) if waited >= least),
+                "{limit:?}: {late:?}"
+            );
+        }
+    };
+    let all = async {
+        tokio::join!(
+            check(Duration::ZERO),
+            check(timeout / 5),
+            check(timeout * 3)
+        )
+    };
+    soon("the errors", all).await;
 }

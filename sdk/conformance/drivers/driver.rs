@@ -4,13 +4,15 @@
 use std::env;
 use std::error::Error as StdError;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex as StdMutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorate_client::{Client, OnExpiry, SaslLogin, TlsOptions};
-use quorate_recipes::{CancellationToken, Cause, Election, Error, Lease, Mutex, Naming, Overrun};
+use quorate_recipes::{
+    CancellationToken, Cause, Election, Error, Every, Lease, Mutex, Naming, Overrun, PeriodicJob,
+};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -81,7 +83,6 @@ async fn lead(election: Election, work: &Work) -> io::Result<&'static str> {
 
 async fn take(lock: Mutex, wait_ms: i64) -> Result<(), Error> {
     let request = match u64::try_from(wait_ms) {
-        // `try_now` and `wait_at_most` fail without a connection.
         Ok(wait_ms) => lock
             .acquire()
             .wait_for_holder(Duration::from_millis(wait_ms)),
@@ -90,13 +91,46 @@ async fn take(lock: Mutex, wait_ms: i64) -> Result<(), Error> {
     request.run(|_| async {}).await
 }
 
-async fn run_job(client: Client, line: String) {
+/// Makes one attempt at the current period. Returns false if that is covered.
+async fn run_once(
+    job: PeriodicJob,
+    seconds: u64,
+    log: &str,
+) -> Result<bool, Box<dyn StdError + Send + Sync>> {
+    let period = Every::new(Duration::from_secs(seconds)).period_at(SystemTime::now())?;
+    let attempt = async |lease: Lease| {
+        let Some(run) = job.begin(&lease, &period).await? else {
+            return Ok(false);
+        };
+        let mut file = File::options().create(true).append(true).open(log)?;
+        file.write_all(format!("{} {period}\n", lease.identity()).as_bytes())?;
+        run.finish(Ok(())).await?;
+        Ok(true)
+    };
+    job.acquire().run(attempt).await?
+}
+
+async fn run_job(client: Client, identity: String, witness: String, line: String) {
     let words: Vec<_> = line.split(' ').collect();
     let (job, path) = (words[0], words[1]);
-    let number = words[2].parse().expect("a job ends with a number");
+    let number: i64 = words[2].parse().expect("a job ends with a number");
     let (count, wait_ms) = match job {
         "take" => (1, number),
         "crowd" => (number, -1),
+        "period" => {
+            let periodic = PeriodicJob::new(&client, path).identity(identity);
+            return match run_once(
+                periodic,
+                number.unsigned_abs(),
+                &format!("{witness}.periods"),
+            )
+            .await
+            {
+                Ok(true) => println!("job period ok ran"),
+                Ok(false) => println!("job period ok skipped"),
+                Err(error) => println!("job period failed {error}"),
+            };
+        }
         _ => return println!("job {job} failed unknown job"),
     };
     let waiters = (0..count).map(|_| take(Mutex::new(&client, path), wait_ms));
@@ -151,10 +185,11 @@ async fn main() -> Result<(), Box<dyn StdError>> {
     };
     let client = connect_to(connect, timeout_ms.parse()?).await?;
     let (shared, runtime) = (client.clone(), tokio::runtime::Handle::current());
+    let (own, log) = (identity.clone(), witness.clone());
     let input = std::thread::spawn(move || {
         for line in io::stdin().lines().map_while(Result::ok) {
             if line.contains(' ') {
-                runtime.spawn(run_job(shared.clone(), line));
+                runtime.spawn(run_job(shared.clone(), own.clone(), log.clone(), line));
             } else {
                 sender.send(line).ok();
             }
@@ -176,17 +211,16 @@ async fn main() -> Result<(), Box<dyn StdError>> {
         let lock = lock.overrun(overrun);
         for _ in 0..rounds.parse::<u32>()? {
             let request = match (has("try"), has("wait")) {
-                (true, _) => lock.acquire().try_now(),
-                (_, true) => lock.acquire().wait_at_most(Duration::from_secs(1)),
+                (true, _) => lock.acquire().wait_for_holder(Duration::ZERO),
+                (_, true) => lock.acquire().wait_for_holder(Duration::from_secs(1)),
                 _ => lock.acquire(),
             };
             let result = match request.run(|lease| work.clone().run(lease)).await {
                 Ok(Ok(())) => "ok",
                 Ok(Err(_)) => "failed",
                 Err(Error::Lost { .. }) => "lost",
-                Err(
-                    Error::WouldBlock { .. } | Error::HeldByAnother { .. } | Error::TimedOut { .. },
-                ) => "busy",
+                Err(Error::WouldBlock { .. } | Error::HeldByAnother { .. }) => "busy",
+                Err(Error::Unavailable { .. }) => "unavailable",
                 Err(Error::OtherRecipe { .. } | Error::Foreign { .. }) => "refused",
                 Err(error) => return Err(error.into()),
             };

@@ -36,6 +36,7 @@ fn failure(error: Error) -> Failure {
         Error::WouldBlock { .. } | Error::HeldByAnother { .. } | Error::TimedOut { .. } => {
             Exit::Late
         }
+        Error::Unavailable { .. } => Exit::Unavailable,
         Error::InvalidArgument(_) | Error::Timing(_) => Exit::Usage,
         Error::NoSuccessor { .. } => Exit::NotFound,
         _ => Exit::Other,

@@ -153,7 +153,8 @@ pub(super) async fn attempt(
     };
     // An invocation in the last moments of its period still gets a free lock.
     if invocation.elapsed() > period.left.max(CONNECT_MIN) {
-        return Err(too_late("no server was reachable in time"));
+        let late = too_late("the ensemble was unavailable");
+        return Err(options.before_it_ran(Failure::new(Exit::Unavailable, late.message)));
     }
     let ends_with_period = turns.wait_at_most(period.left.saturating_sub(invocation.elapsed()));
     let Some(mut guard) = turns.guard(cli, client)? else {

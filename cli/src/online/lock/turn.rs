@@ -281,6 +281,10 @@ impl Turns {
         let path = &self.path;
         let late = |message: &str| Failure::new(NOT_OBTAINED, escaped(message));
         let granted = granted.map_err(|why| late(&format!("{path} was not requested: {why}")))?;
+        if matches!(granted, Err(Error::Unavailable { .. })) {
+            // Closing the session would wait for a server as long again.
+            self.gives_up = Some(Instant::now() + PAUSE);
+        }
         granted.map(Waited::Granted).map_err(|error| match error {
             Error::WouldBlock { holder, .. } => {
                 late(&format!("{path} is held by {}", named(&holder)))
@@ -288,13 +292,13 @@ impl Turns {
             Error::HeldByAnother { holder, .. } => {
                 let within = limit.map(|it| format!(" within {}", humantime::format_duration(it)));
                 let (within, holder) = (within.unwrap_or_default(), named(&holder));
-                late(&format!("could not acquire {path}{within}: {holder} holds it"))
+                late(&format!(
+                    "could not acquire {path}{within}: {holder} holds it"
+                ))
             }
-            Error::LockDelay { .. } => late(&format!("{error}: use a longer --wait, or --wait 0, which waits out the delay")),
-            Error::TimedOut { .. } => {
-                let why = format!("could not acquire {path}: the servers neither granted it nor named a holder in time");
-                self.options.before_it_ran(Failure::new(Exit::Late, escaped(&why)))
-            }
+            Error::LockDelay { .. } => late(&format!(
+                "{error}: use a longer --wait, or --wait 0, which waits out the delay"
+            )),
             error => self.options.before_it_ran(failure(error)),
         })
     }

@@ -197,7 +197,8 @@ impl Election {
         stood.inspect_err(|_| self.health.on_failed())
     }
 
-    /// Becomes the leader if there is no other candidate, without waiting.
+    /// Becomes the leader if there is no other candidate, without waiting. Prefer [`Election::campaign_for_holder`], which survives
+    /// a server's restart.
     ///
     /// # Errors
     ///
@@ -206,7 +207,7 @@ impl Election {
         self.stand(Some(value.into()), WaitLimit::DoNotWait).await
     }
 
-    /// Like [`Election::campaign`], with a timeout.
+    /// Like [`Election::campaign`], with a timeout that also limits reconnecting. Prefer [`Election::campaign_for_holder`].
     ///
     /// # Errors
     ///
@@ -220,12 +221,16 @@ impl Election {
             .await
     }
 
-    /// Campaigns with the limits of [`Acquire::wait_for_holder`]. Not a stable API.
-    #[doc(hidden)]
+    /// Like [`Election::campaign`], but waits at most `limit` behind another leader, as [`Acquire::wait_for_holder`] does.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::HeldByAnother`] if another candidate leads, or [`Error::WouldBlock`] if `limit` is zero;
+    /// [`Error::Unavailable`] if the ensemble does not respond; the errors of [`Acquire`].
     pub async fn campaign_for_holder(
         &self,
         limit: Duration,
-        value: &str,
+        value: impl Into<String>,
     ) -> Result<Leadership, Error> {
         self.stand(Some(value.into()), WaitLimit::ForHolder(limit))
             .await

@@ -60,7 +60,10 @@ impl Grace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::rules::timing::Timing;
+    use crate::lock::layout::stop_reason::StopReason;
+    use crate::lock::rules::lease_state::{LeaseState, Observation};
+    use crate::lock::rules::timing::{Phase, Timing};
+    use crate::shared::vectors::{list, load, millis};
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -85,16 +88,40 @@ mod tests {
     }
 
     #[test]
-    fn after_a_sudden_loss_or_a_pause_the_work_gets_a_quarter_of_the_timeout() {
-        let timing = Timing::default();
-        assert_eq!(limit(timing, &[(1, false), (2, true)], 2), 8);
-        assert_eq!(limit(timing, &[(1, false), (60, true)], 22), 66);
-    }
-
-    #[test]
-    fn a_pause_after_the_signal_does_not_use_up_the_grace_or_restart_it() {
-        let checks = [(16, true), (18, true), (60, true)];
-        assert_eq!(limit(Timing::default(), &checks, 22), 64);
+    fn the_signal_the_loss_and_the_overrun_match_the_shared_vectors() {
+        let start = LeaseInstant::now();
+        for trace in load("stop") {
+            let timeout = millis(&trace["timeout"]);
+            let schedule = Timing::default().of(timeout).unwrap();
+            let (mut end, mut lost_at) = (start.after(timeout), None);
+            let mut lease = LeaseState::new(schedule, end, None, start);
+            let mut grace = Grace::new(&schedule);
+            for check in list(&trace["checks"]) {
+                let now = start.after(millis(&check["at"]));
+                if let Some(confirmed) = check.get("confirmed") {
+                    end = start.after(millis(confirmed) + timeout);
+                }
+                if check["event"] == "stop" {
+                    lease.stop(StopReason::ShutDown);
+                }
+                let seen = Observation {
+                    now,
+                    session_end: (check["event"] != "session-ended").then_some(end),
+                    is_closing: false,
+                };
+                if lease.check(seen, false) == Phase::Over {
+                    lost_at.get_or_insert(now.min(end.before(schedule.margin)));
+                }
+                grace.observe(now, lease.stop_reason().is_some());
+                let state = match (lost_at, lease.stop_reason()) {
+                    (Some(lost_at), _) if now >= grace.limit(lost_at, now) => "overrun",
+                    (Some(_), _) => "lost",
+                    (None, Some(_)) => "stopping",
+                    (None, None) => "held",
+                };
+                assert_eq!(check["state"], state, "{}: {check}", trace["name"]);
+            }
+        }
     }
 
     #[test]
