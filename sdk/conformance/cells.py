@@ -1,15 +1,18 @@
-"""The scenarios of the lock contract (docs/recipes/README.md). Each states the rules that it checks.
+"""The scenarios of the lock contract (docs/recipes/contract.md). Each states the rules that it checks.
 
 A driver's work reports the stop signal and then waits, so a scenario decides how long the clean-up takes.
 """
 
 import queue
 import signal
+import subprocess
 import time
 
 from holders import IMPLEMENTATIONS, LIBRARIES, Overlap
 from proxy import LIST, MULTI, PING, SYNC
 from servers import LIMIT_S, wait_until
+
+from tests.support.product import ENVIRONMENT, QUORATE
 
 # For scenarios that wait for a deadline. All others use 40 s, and expect the signal before any deadline could send it.
 SHORT_S, PROMPT_S = 12, 15
@@ -292,6 +295,18 @@ def taken_lock(cell):
     cell.hold("try").finish()
 
 
+@every
+def wait_limit_in_an_outage(cell):
+    """Rule 8: an outage is not reported as a taken lock, and the call ends after one session timeout."""
+    cell.admin.ensure_path(cell.path)
+    link = cell.link()
+    link.lose_response(MULTI, containing=b"-lock-")
+    waiter = cell.start("wait", link=link, timeout_s=SHORT_S)
+    assert link.has_lost.wait(LIMIT_S)
+    waiter.expect_nothing(for_s=SHORT_S / 2)
+    waiter.expect("result unavailable", limit_s=SHORT_S)
+
+
 @cell_for(["python", "go", "java"])
 def try_with_a_stale_list(cell):
     """A server that lags can list a holder that has left. Here it leaves while the list is in flight."""
@@ -310,10 +325,10 @@ def waiter_that_gives_up_after_a_lost_response(cell):
     # On ZooKeeper, the first rounds may end before the session is confirmed.
     waiter = cell.start("wait", link=link, rounds=60)
     while not link.has_lost.is_set():
-        waiter.expect("result busy")
+        waiter.expect("result busy", "result unavailable")
     orphan = set(cell.children()) - set(znodes)
     assert len(orphan) == 2
-    waiter.expect("result busy")
+    waiter.expect("result unavailable")
     link.heal()
     wait_until(lambda: not orphan & set(cell.children()), "the orphan to be deleted")
 
@@ -433,6 +448,40 @@ def take_turns(cell, contenders, rounds):
 def one_lock_with_plain_curator(cell):
     """Rule 6 across languages."""
     take_turns(cell, [*((it, []) for it in IMPLEMENTATIONS), ("java", ["plain"])], rounds=10)
+
+
+@cell_for(["all"])
+def shared_job(cell):
+    """Each implementation runs a period that all others then skip. When all fire together, no period runs twice."""
+    log = cell.witness.with_suffix(".periods")
+    log.touch()
+    drivers = [cell.start(implementation=it, rounds=0) for it in ("python", "go", "java", "rust")]
+
+    def fire(runners, path, seconds):
+        """Returns the period of each run that these runners make. None stands for the CLI."""
+        before = len(log.read_text().splitlines())
+        for driver in filter(None, runners):
+            driver.tell(f"period {path} {seconds}")
+        if None in runners:
+            words = [QUORATE, "lock", path, f"--every={seconds}s", "--server", ",".join(cell.servers.addresses)]
+            words += ["--", "sh", "-c", 'echo "cli $QUORATE_PERIOD" >> "$0"', log]
+            done = subprocess.run(words, env=ENVIRONMENT | {"TZ": "UTC"}, timeout=LIMIT_S, check=False)
+            # The CLI fails if its period ends while it waits.
+            assert done.returncode == 0 or (seconds == 2 and done.returncode in (124, 125)), done
+        for driver in filter(None, runners):
+            driver.expect("job period ok ran", "job period ok skipped")
+        return [it.split()[1] for it in log.read_text().splitlines()[before:]]
+
+    everyone, decade_s = [*drivers, None], 3650 * 86400
+    for number, first in enumerate(everyone):
+        assert len(fire([first], f"{cell.path}/{number}", decade_s)) == 1
+        assert fire(everyone, f"{cell.path}/{number}", decade_s) == []
+    periods, deadline = [], time.monotonic() + LIMIT_S
+    while len(periods) < 4:
+        assert time.monotonic() < deadline, f"only {periods} have run"
+        periods += fire(everyone, f"{cell.path}/short", 2)
+        time.sleep(0.5)
+    assert periods == sorted(set(periods)), periods
 
 
 @cell_for(["all"])

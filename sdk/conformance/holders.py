@@ -87,7 +87,9 @@ class Holder:
             if event not in ("end", "unhealthy"):
                 self.events.put(event)
         code = self.process.wait()
-        self.events.put(f"result {_CLI_RESULTS.get(code, code)}" if is_cli else "exit")
+        is_outage = code == 125 and "the ensemble is unavailable" in self.log.read_text()
+        result = "unavailable" if is_outage else _CLI_RESULTS.get(code, code)
+        self.events.put(f"result {result}" if is_cli else "exit")
 
     def expect(self, *expected, limit_s=LIMIT_S):
         """Returns the next event, which must be one of these."""

@@ -13,7 +13,8 @@ _CLOSE_SESSION = -11
 
 def _frames(connection):
     with contextlib.suppress(OSError), connection.makefile("rb") as stream:
-        while len(length := stream.read(4)) == 4:
+        # A probe is not a frame, and is closed without a response.
+        while len(length := stream.read(4)) == 4 and length != b"srvr":
             body = stream.read(int.from_bytes(length))
             if len(body) != int.from_bytes(length):
                 return
