@@ -386,6 +386,15 @@ impl Task {
         }
     }
 
+    /// Returns the new silence. If there is none, every heartbeat has been answered.
+    fn on_silence_changed(&self) -> Option<(Instant, Duration)> {
+        let silence = self.core.silence();
+        if silence.is_none() {
+            self.dialer.on_confirmed();
+        }
+        silence
+    }
+
     fn attempt_timeout(&self) -> Duration {
         let hosts = u32::try_from(self.dialer.hosts().len()).unwrap_or(u32::MAX);
         let share = self.core.timeout() / hosts.max(1);
@@ -496,10 +505,7 @@ impl Task {
         let mut replacement = std::pin::pin!(self.replacement(Link::Silent, silence));
         loop {
             if silence != self.core.silence() {
-                silence = self.core.silence();
-                if silence.is_none() {
-                    self.dialer.on_confirmed();
-                }
+                silence = self.on_silence_changed();
                 replacement.set(self.replacement(Link::Silent, silence));
             }
             self.core.accept(&mut out);

@@ -19,7 +19,7 @@ pub(super) const EXIT_CODES: &str = "Exit codes:\n  \
     or the command exited with 0, but the lock may have been lost before that,\n       \
     or its background processes were stopped without --stop-background\n  \
     124  still taken after --wait, or when the period of --every ended\n  \
-    125  the ensemble is unavailable, quorate failed before the command ran, or its caller holds the lock\n  \
+    125  quorate failed before the command ran, as in an outage, or its caller holds the lock\n  \
     126  the command is not executable\n  \
     127  the command was not found";
 
