@@ -19,12 +19,29 @@ def test_the_examples_run(quorate, monkeypatch, page):
     client.start(60)
     page.report(client)
     asyncio.run(page.report_async(client))
-    runpy.run_path("readme.py", {"client": client, "quorate_locks": quorate_locks})
+    monkeypatch.setenv("QUORATE_SERVER", quorate.connect)
+    runpy.run_path("readme.py", {"quorate_locks": quorate_locks})["client"].stop()
     assert client.get("/locks/report")[1].cversion == 12
     monkeypatch.setattr(page, "print", lambda _: os.kill(os.getpid(), signal.SIGTERM), raising=False)
     page.lead(client)
     assert b"shut_down" in client.get("/leader/billing")[0]
     client.stop()
+
+
+def test_two_hosts_run_the_opening_program_and_one_invoices(quorate, monkeypatch):
+    lines = []
+
+    def show(line):
+        lines.append(line)
+        if line.startswith("billing"):
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    monkeypatch.setenv("QUORATE_SERVER", quorate.connect)
+    for _ in range(2):
+        runpy.run_path("jobs.py", {"print": show}, "__main__")
+    invoices = [it for it in lines if it.startswith("invoicing")]
+    # A day may end between the two runs.
+    assert invoices and len(invoices) == len(set(invoices))
 
 
 def test_the_stop_signal_aborts_a_statement(quorate):

@@ -1,4 +1,4 @@
-"""A billing service: the leader charges all due orders, and any instance charges one on request."""
+"""A billing service: the leader charges all due orders once per period, and any instance charges one on request."""
 
 import asyncio
 import logging
@@ -9,13 +9,12 @@ from typing import Any
 
 import psycopg
 from fastapi import FastAPI, HTTPException, Response
-from kazoo.client import KazooClient
 from psycopg_pool import AsyncConnectionPool
-from quorate_locks import Election, Lease, Lock, NotAcquired, Stopped
+from quorate_locks import Election, Lease, Lock, NotAcquired, PeriodicJob, Stopped, Unavailable, connect
 
 # kazoo's own Lock fails if an idle lock is deleted.
 SHARE_WITH_KAZOO = os.environ.get("SHARE_WITH_KAZOO") == "1"
-RETRYABLE = (NotAcquired, Stopped, psycopg.Error)
+RETRYABLE = (NotAcquired, Stopped, Unavailable, psycopg.Error)
 
 log = logging.getLogger("billing")
 database = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, kwargs={"autocommit": True})
@@ -30,8 +29,7 @@ async def query(lease: Lease, sql: str, *parameters: int) -> list[Any]:
 
 async def pay(order: int) -> bool:
     """Charges an order if it is unpaid, and returns whether it was."""
-    path = f"/billing/orders/{order}"
-    lock = Lock(app.state.client, path, delete_when_idle=not SHARE_WITH_KAZOO)
+    lock = Lock(app.state.client, f"/billing/orders/{order}", delete_when_idle=not SHARE_WITH_KAZOO)
     async with lock.hold(timeout=20) as lease:
         [is_unpaid] = await query(lease, "SELECT claim_order(%s, %s)", order, lease.token)
         if is_unpaid:
@@ -40,21 +38,17 @@ async def pay(order: int) -> bool:
 
 
 async def lead(term: Lease) -> None:
-    while True:
-        try:
-            for order in await query(term, "SELECT due_orders(%s)", term.token):
-                await pay(order)
-        except RETRYABLE:
-            term.check()
-            log.exception("billing has failed, retrying")
-        await asyncio.sleep(1)
+    async def bill(_run: Lease) -> None:
+        for order in await query(term, "SELECT due_orders(%s)", term.token):
+            await pay(order)
+
+    await PeriodicJob(app.state.client, "/billing/job").run_async(1, bill)
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     # This runs in each worker, after gunicorn has forked.
-    client = app.state.client = KazooClient(os.environ["QUORATE_SERVERS"], timeout=10)
-    client.start()
+    client = app.state.client = connect(os.environ["QUORATE_SERVERS"])
     election = app.state.election = Election(client, "/billing/leader")
     try:
         async with database, asyncio.TaskGroup() as tasks:
