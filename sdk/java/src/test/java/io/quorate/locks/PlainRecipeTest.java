@@ -127,7 +127,8 @@ class PlainRecipeTest extends ServerTestBase {
                 .zookeeperFactory((servers, timeoutMs, watcher, isReadOnly) -> new ZooKeeper(servers, timeoutMs, watcher) {
                     @Override
                     public void multi(Iterable<Op> operations, MultiCallback callback, Object context) {
-                        if (operations.iterator().next().getType() == OpCode.create && joins.incrementAndGet() == 1) {
+                        var each = operations.iterator();
+                        if (each.hasNext() && each.next().getType() == OpCode.create && joins.incrementAndGet() == 1) {
                             spawn(() -> {
                                 latch.start();
                                 return latch.await(100, SECONDS);

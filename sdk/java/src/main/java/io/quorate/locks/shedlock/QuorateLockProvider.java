@@ -99,11 +99,8 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
                     isStarted = true;
                     return Optional.of(new Held(configuration, job, reservation));
                 }
+                Job.LOG.warn("skipping the job {}, which was signalled to stop before its start", name);
                 reservation.change(Instant.EPOCH);
-                if (!isClosed) {
-                    // An empty result would mean that another instance runs the job.
-                    job.check();
-                }
             }
             job.release();
             job.released.get();
