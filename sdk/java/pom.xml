@@ -4,7 +4,7 @@
   <groupId>io.quorate</groupId>
   <artifactId>quorate-locks</artifactId>
   <version>0.6.0</version>
-  <description>Locks and leader election that stop their work, for Curator, on Quorate and Apache ZooKeeper</description>
+  <description>Locks, periodic jobs and leader election that stop their work, for Curator, on Quorate and Apache ZooKeeper</description>
   <licenses>
     <license>
       <name>Apache-2.0</name>
