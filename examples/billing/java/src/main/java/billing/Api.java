@@ -20,7 +20,7 @@ record Api(Billing billing, Election election) {
     ResponseEntity<?> pay(@PathVariable long order) throws Exception {
         try {
             return ResponseEntity.ok(Map.of("charged", billing.pay(order)));
-        } catch (LockException.Stopped | SQLException | TimeoutException error) {
+        } catch (LockException.Stopped | LockException.Unavailable | SQLException | TimeoutException error) {
             LoggerFactory.getLogger(Api.class).warn("cannot pay order {}", order, error);
             return ResponseEntity.status(503).body("the payment is not confirmed: try again");
         }

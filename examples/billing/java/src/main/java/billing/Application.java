@@ -1,9 +1,8 @@
 package billing;
 
 import io.quorate.locks.Election;
+import io.quorate.locks.Quorate;
 import org.apache.curator.framework.CuratorFramework;
-import org.apache.curator.framework.CuratorFrameworkFactory;
-import org.apache.curator.retry.ExponentialBackoffRetry;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.SpringApplication;
@@ -11,18 +10,16 @@ import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.DependsOn;
 
-/** A billing service: the leader charges all due orders, and any instance charges one on request. */
+/** A billing service: the leader charges all due orders once per period, and any instance charges one on request. */
 @SpringBootApplication
 public class Application {
     public static void main(String[] arguments) {
         SpringApplication.run(Application.class, arguments);
     }
 
-    @Bean(initMethod = "start")
-    CuratorFramework client(@Value("${quorate.servers}") String servers) {
-        return CuratorFrameworkFactory.builder().connectString(servers)
-                .ensembleTracker(false) // keeps these addresses, which may be proxies
-                .sessionTimeoutMs(10_000).connectionTimeoutMs(10_000).retryPolicy(new ExponentialBackoffRetry(100, 3)).build();
+    @Bean
+    CuratorFramework client(@Value("${quorate.servers}") String servers) throws Exception {
+        return Quorate.connect(servers);
     }
 
     @Bean

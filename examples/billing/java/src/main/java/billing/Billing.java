@@ -2,24 +2,19 @@ package billing;
 
 import io.quorate.locks.DistributedLock;
 import io.quorate.locks.Lease;
-import io.quorate.locks.LockException;
 import io.quorate.locks.Options;
-import java.sql.SQLException;
+import io.quorate.locks.PeriodicJob;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeoutException;
 import javax.sql.DataSource;
 import org.apache.curator.framework.CuratorFramework;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.stereotype.Service;
 
 /** Charges each order once, under its own lock. */
 @Service
 class Billing {
-    private static final Logger LOG = LoggerFactory.getLogger(Billing.class);
-
     private final CuratorFramework client;
     private final DataSource database;
 
@@ -40,18 +35,13 @@ class Billing {
         }).orElseThrow(() -> new TimeoutException("cannot lock order " + order + " in time"));
     }
 
+    /** Bills once per period. A new leader first finishes a period that its predecessor has left unfinished. */
     void lead(Lease term) throws Exception {
-        while (true) {
-            try {
-                for (long order : query(term, Long.class, "SELECT due_orders(?)", term.token())) {
-                    pay(order);
-                }
-            } catch (LockException.Stopped | SQLException | TimeoutException error) {
-                term.check();
-                LOG.warn("billing has failed, retrying", error);
+        new PeriodicJob(client, "/billing/job").run(Duration.ofSeconds(1), run -> {
+            for (long order : query(run, Long.class, "SELECT due_orders(?)", term.token())) {
+                pay(order);
             }
-            Thread.sleep(1000);
-        }
+        });
     }
 
     /** Returns the first column. JDBC ignores interrupts, so the stop signal must cancel the statement. */
