@@ -5,34 +5,36 @@ package jobs
 import (
 	"bytes"
 	"context"
-	"syscall"
 	"testing"
 	"time"
 
-	"github.com/go-zookeeper/zk"
+	quorate "quorate/sdk/go"
 	"quorate/sdk/go/quoratetest"
 )
 
 func TestTheExamplesRun(t *testing.T) {
-	conn, _, err := zk.Connect(quoratetest.Config{Servers: 1}.Start(t).Servers, 40*time.Second)
+	t.Setenv("QUORATE_SERVER", quoratetest.Config{Servers: 1}.Start(t).Servers[0])
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	conn, err := quorate.Connect(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := Report(context.Background(), conn); err != nil {
-		t.Fatal(err)
-	}
-	records := func(part string) bool {
-		data, _, _ := conn.Get("/leader/billing")
+	records := func(path, part string) bool {
+		data, _, _ := conn.Get(path)
 		return bytes.Contains(data, []byte(part))
 	}
 	go func() {
-		for !records("holderIdentity") {
+		for ctx.Err() == nil && !records("/leader/billing", "holderIdentity") {
 			time.Sleep(10 * time.Millisecond)
 		}
-		_ = syscall.Kill(syscall.Getpid(), syscall.SIGTERM)
+		cancel()
 	}()
-	if err := Lead(conn); err != nil {
+	if err := Serve(ctx); err != nil {
 		t.Fatal(err)
+	}
+	if !records("/locks/report", `"released":true`) || !records("/jobs/invoices", `"state":"done"`) {
+		t.Error("the lock or the job has not run")
 	}
 }
