@@ -1,4 +1,4 @@
-// A billing service: the leader charges all due orders, and any instance charges one on request.
+// A billing service: the leader charges all due orders once per period, and any instance charges one on request.
 package main
 
 import (
@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -53,17 +52,10 @@ func (s *service) payDueOrders(ctx context.Context, token int64) error {
 	return nil
 }
 
+// lead bills once per period. A new leader first finishes a period that its predecessor has left unfinished.
 func (s *service) lead(ctx context.Context, token int64) error {
-	for {
-		if err := s.payDueOrders(ctx, token); err != nil && ctx.Err() == nil {
-			slog.Warn("billing has failed, retrying", "error", err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(time.Second):
-		}
-	}
+	job := quorate.NewPeriodicJob(s.conn, "/billing/job")
+	return job.Run(ctx, time.Second, func(ctx context.Context, _ quorate.JobRun) error { return s.payDueOrders(ctx, token) })
 }
 
 func (s *service) postPayment(w http.ResponseWriter, r *http.Request) {
@@ -100,13 +92,15 @@ func (s *service) getLiveness(w http.ResponseWriter, _ *http.Request) {
 }
 
 func run() error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	defer stop()
 	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
 	if err != nil {
 		return err
 	}
 	defer db.Close()
 	db.SetMaxOpenConns(10)
-	conn, _, err := zk.Connect(strings.Split(os.Getenv("QUORATE_SERVERS"), ","), 10*time.Second)
+	conn, err := quorate.Connect(ctx, quorate.WithServers(os.Getenv("QUORATE_SERVERS")))
 	if err != nil {
 		return err
 	}
@@ -118,8 +112,6 @@ func run() error {
 	http.HandleFunc("GET /livez", s.getLiveness)
 	server := &http.Server{Addr: os.Getenv("LISTEN"), ReadHeaderTimeout: 10 * time.Second}
 
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
-	defer stop()
 	failure := make(chan error, 1)
 	go func() {
 		defer close(failure)
