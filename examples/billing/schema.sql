@@ -9,7 +9,8 @@ CREATE TABLE orders (
     id         bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     subscriber bigint NOT NULL REFERENCES subscribers,
     month      date NOT NULL DEFAULT date_trunc('month', now() AT TIME ZONE 'UTC'),
-    cents      integer NOT NULL
+    cents      integer NOT NULL,
+    period     timestamptz -- the job's period that created the order
 );
 
 -- Stands for a payment provider, so no constraint prevents a second charge.
@@ -38,9 +39,9 @@ BEGIN
 END $$;
 
 -- For the leader: creates this month's missing orders, and returns all unpaid ones.
-CREATE FUNCTION due_orders(token bigint) RETURNS SETOF bigint LANGUAGE sql AS $$
+CREATE FUNCTION due_orders(token bigint, period timestamptz DEFAULT NULL) RETURNS SETOF bigint LANGUAGE sql AS $$
     CALL check_token('leader', token);
-    INSERT INTO orders (subscriber, cents) SELECT id, cents FROM subscribers WHERE NOT EXISTS (
+    INSERT INTO orders (subscriber, cents, period) SELECT id, cents, period FROM subscribers WHERE NOT EXISTS (
         SELECT FROM orders WHERE subscriber = subscribers.id AND month = date_trunc('month', now() AT TIME ZONE 'UTC'));
     SELECT id FROM unpaid ORDER BY id;
 $$;

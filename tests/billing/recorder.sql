@@ -3,9 +3,9 @@
 
 CREATE EXTENSION dblink;
 
--- order_id is 0 for the leader's call. The outcome is 'ok' or an SQLSTATE.
+-- The leader's call has a period, and the order_id 0. The outcome is 'ok' or an SQLSTATE.
 CREATE TABLE calls (
-    id serial, instance text, step text, order_id bigint, token bigint,
+    id serial, instance text, step text, order_id bigint, token bigint, period timestamptz,
     began timestamptz DEFAULT clock_timestamp(), ended timestamptz, outcome text
 );
 
@@ -35,7 +35,8 @@ ALTER FUNCTION claim_order SET SCHEMA example;
 ALTER FUNCTION charge_order SET SCHEMA example;
 ALTER PROCEDURE check_token SET SCHEMA example;
 
-CREATE FUNCTION recorded(step text, order_id bigint, token bigint) RETURNS SETOF text LANGUAGE plpgsql AS $$
+CREATE FUNCTION recorded(step text, order_id bigint, token bigint, period timestamptz DEFAULT NULL)
+RETURNS SETOF text LANGUAGE plpgsql AS $$
 DECLARE
     own integer := nextval('calls_id_seq');
     finish text := 'UPDATE calls SET ended = clock_timestamp(), outcome = %L WHERE id = %s RETURNING id';
@@ -43,12 +44,13 @@ BEGIN
     BEGIN
         PERFORM committed(format(
             'UPDATE gates SET call = %1$s WHERE step = %3$L AND call IS NULL; '
-            'INSERT INTO calls VALUES (%1$s, %2$L, %3$L, %4$s, %5$s) RETURNING id',
-            own, current_setting('application_name'), step, order_id, token));
+            'INSERT INTO calls VALUES (%1$s, %2$L, %3$L, %4$s, %5$s, %6$L) RETURNING id',
+            own, current_setting('application_name'), step, order_id, token, period));
         WHILE EXISTS (SELECT FROM gates WHERE call = own) LOOP
             PERFORM pg_sleep(0.05);
         END LOOP;
-        RETURN QUERY EXECUTE format('SELECT example.%I(%s)::text', step, concat_ws(',', nullif(order_id, 0), token));
+        RETURN QUERY EXECUTE format('SELECT example.%I(%s)::text', step,
+            concat_ws(',', nullif(order_id, 0), token, quote_literal(period)));
         PERFORM committed(format(finish, 'ok', own));
     EXCEPTION WHEN query_canceled THEN
         -- A slow cancellation exposes a holder that releases its lock without waiting for the statement.
@@ -62,7 +64,8 @@ EXCEPTION WHEN query_canceled OR others THEN
     RAISE;
 END $$;
 
-CREATE FUNCTION due_orders(bigint) RETURNS SETOF bigint LANGUAGE sql AS $$ SELECT recorded('due_orders', 0, $1)::bigint $$;
+CREATE FUNCTION due_orders(bigint, timestamptz DEFAULT NULL) RETURNS SETOF bigint LANGUAGE sql
+    AS $$ SELECT recorded('due_orders', 0, $1, $2)::bigint $$;
 CREATE FUNCTION claim_order(bigint, bigint) RETURNS boolean LANGUAGE sql AS $$ SELECT recorded('claim_order', $1, $2)::boolean $$;
 CREATE FUNCTION charge_order(bigint, bigint) RETURNS boolean LANGUAGE sql AS $$ SELECT recorded('charge_order', $1, $2)::boolean $$;
 

@@ -63,6 +63,21 @@ def test_concurrent_requests_charge_once(fleet: Fleet, database: Database) -> No
     judge(database)
 
 
+def test_a_failed_pass_is_retried_after_a_second(fleet: Fleet, database: Database) -> None:
+    fleet.start(1)
+    _, call = stall_leader(fleet, database, "due_orders")
+    database.await_row("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
+    assert database.outcome(call) == CANCELLED
+    retry = database.await_row(
+        """SELECT next.period, next.began - failed.ended AS delay
+        FROM calls failed JOIN calls next ON next.id > failed.id WHERE failed.id = %s ORDER BY next.id""",
+        call.id,
+    )
+    assert retry.period == call.period
+    assert 0.9 < retry.delay.total_seconds() < 2
+    judge(database)
+
+
 def test_a_partitioned_leader_cancels_its_charge_in_time(fleet: Fleet, database: Database) -> None:
     fleet.start(3)
     leader, call = stall_leader(fleet, database)

@@ -39,9 +39,9 @@ func (s *service) pay(ctx context.Context, order int64) (charged bool, err error
 	return charged, err
 }
 
-func (s *service) payDueOrders(ctx context.Context, token int64) error {
+func (s *service) payDueOrders(ctx context.Context, token int64, period string) error {
 	var orders pq.Int64Array
-	if err := s.db.QueryRowContext(ctx, "SELECT ARRAY(SELECT due_orders($1))", token).Scan(&orders); err != nil {
+	if err := s.db.QueryRowContext(ctx, "SELECT ARRAY(SELECT due_orders($1, $2))", token, period).Scan(&orders); err != nil {
 		return err
 	}
 	for _, order := range orders {
@@ -54,8 +54,14 @@ func (s *service) payDueOrders(ctx context.Context, token int64) error {
 
 // lead bills once per period. A new leader first finishes a period that its predecessor has left unfinished.
 func (s *service) lead(ctx context.Context, token int64) error {
-	job := quorate.NewPeriodicJob(s.conn, "/billing/job")
-	return job.Run(ctx, time.Second, func(ctx context.Context, _ quorate.JobRun) error { return s.payDueOrders(ctx, token) })
+	return quorate.NewPeriodicJob(s.conn, "/billing/job").Run(ctx, time.Second, func(ctx context.Context, run quorate.JobRun) error {
+		err := s.payDueOrders(ctx, token, run.Period)
+		for ; err != nil && ctx.Err() == nil; err = s.payDueOrders(ctx, token, run.Period) {
+			slog.Warn("billing has failed, retrying", "error", err)
+			time.Sleep(time.Second) // the job's own retry would wait for 30 s
+		}
+		return err
+	})
 }
 
 func (s *service) postPayment(w http.ResponseWriter, r *http.Request) {

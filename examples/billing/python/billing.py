@@ -5,22 +5,21 @@ import logging
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any
 
 import psycopg
 from fastapi import FastAPI, HTTPException, Response
 from psycopg_pool import AsyncConnectionPool
-from quorate_locks import Election, Lease, Lock, NotAcquired, PeriodicJob, Stopped, Unavailable, connect
+from quorate_locks import Election, JobRun, Lease, Lock, NotAcquired, PeriodicJob, Stopped, Unavailable, connect
 
 # kazoo's own Lock fails if an idle lock is deleted.
-SHARE_WITH_KAZOO = os.environ.get("SHARE_WITH_KAZOO") == "1"
+DELETE_IDLE = os.environ.get("SHARE_WITH_KAZOO") != "1"
 RETRYABLE = (NotAcquired, Stopped, Unavailable, psycopg.Error)
 
 log = logging.getLogger("billing")
 database = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, kwargs={"autocommit": True})
 
 
-async def query(lease: Lease, sql: str, *parameters: int) -> list[Any]:
+async def query(lease: Lease, sql: str, *parameters: object) -> list[int]:
     """Returns the first column. The stop signal cancels the task, and psycopg then cancels the statement."""
     async with database.connection() as connection:
         lease.check()
@@ -29,8 +28,7 @@ async def query(lease: Lease, sql: str, *parameters: int) -> list[Any]:
 
 async def pay(order: int) -> bool:
     """Charges an order if it is unpaid, and returns whether it was."""
-    lock = Lock(app.state.client, f"/billing/orders/{order}", delete_when_idle=not SHARE_WITH_KAZOO)
-    async with lock.hold(timeout=20) as lease:
+    async with Lock(app.state.client, f"/billing/orders/{order}", delete_when_idle=DELETE_IDLE).hold(20) as lease:
         [is_unpaid] = await query(lease, "SELECT claim_order(%s, %s)", order, lease.token)
         if is_unpaid:
             await query(lease, "SELECT charge_order(%s, %s)", order, lease.token)
@@ -38,9 +36,16 @@ async def pay(order: int) -> bool:
 
 
 async def lead(term: Lease) -> None:
-    async def bill(_run: Lease) -> None:
-        for order in await query(term, "SELECT due_orders(%s)", term.token):
-            await pay(order)
+    async def bill(run: JobRun) -> None:
+        while True:
+            try:
+                for order in await query(term, "SELECT due_orders(%s, %s)", term.token, run.period):
+                    await pay(order)
+                return
+            except RETRYABLE:
+                term.check()
+                log.exception("billing has failed, retrying")
+                await asyncio.sleep(1)  # the job's own retry would wait for 30 s
 
     await PeriodicJob(app.state.client, "/billing/job").run_async(1, bill)
 

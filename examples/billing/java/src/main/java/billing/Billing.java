@@ -5,11 +5,13 @@ import io.quorate.locks.Lease;
 import io.quorate.locks.Options;
 import io.quorate.locks.PeriodicJob;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeoutException;
 import javax.sql.DataSource;
 import org.apache.curator.framework.CuratorFramework;
+import org.slf4j.LoggerFactory;
 import org.springframework.stereotype.Service;
 
 /** Charges each order once, under its own lock. */
@@ -38,8 +40,18 @@ class Billing {
     /** Bills once per period. A new leader first finishes a period that its predecessor has left unfinished. */
     void lead(Lease term) throws Exception {
         new PeriodicJob(client, "/billing/job").run(Duration.ofSeconds(1), run -> {
-            for (long order : query(run, Long.class, "SELECT due_orders(?)", term.token())) {
-                pay(order);
+            long period = Instant.parse(run.period()).getEpochSecond();
+            while (true) {
+                try {
+                    for (long order : query(run, Long.class, "SELECT due_orders(?, to_timestamp(?))", term.token(), period)) {
+                        pay(order);
+                    }
+                    return;
+                } catch (Exception error) {
+                    run.check();
+                    LoggerFactory.getLogger(Billing.class).warn("billing has failed, retrying", error);
+                    Thread.sleep(1000); // the job's own retry would wait for 30 s
+                }
             }
         });
     }
