@@ -1,22 +1,20 @@
-"""Each test gets a new ensemble, database and fleet, once per language."""
+"""Each test in test_billing.py gets a new ensemble, database and fleet, once per language."""
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 from database import Database, run_postgres
-from fleet import SERVICES, Fleet
+from fleet import SERVICES, Fleet, build
 from quorate_locks.testing import Ensemble
-from support import HERE
 
-from tests.support.product import QUORATE, USER_ENVIRONMENT
+from tests.support.product import QUORATE
 
 
 @pytest.fixture(scope="session", params=list(SERVICES))
 def language(request: pytest.FixtureRequest) -> str:
-    subprocess.run([HERE / "check", request.param], env=USER_ENVIRONMENT, check=True)
+    build(request.param)
     return str(request.param)
 
 

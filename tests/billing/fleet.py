@@ -1,18 +1,24 @@
 """Instances of a billing service, each in its own process group and with its own link to the ensemble."""
 
+from __future__ import annotations
+
 import os
 import signal
 import subprocess
 import sys
 from contextlib import closing, suppress
+from functools import cache
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from database import Database
-from quorate_locks.testing import Ensemble, Link
 from support import EXAMPLE, HERE, LIMIT_S, ROOT, wait_for
 
-from tests.support.product import free_port
+from tests.support.product import USER_ENVIRONMENT, free_port
+
+if TYPE_CHECKING:
+    from quorate_locks.testing import Ensemble, Link
 
 BUILD = ROOT / "target/billing"
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{BUILD}/classes:{BUILD}/jars/*"]
@@ -26,11 +32,18 @@ SERVICES = {
 PLAIN = {"python": [sys.executable, f"{HERE}/plain/plain.py"], "go": [f"{BUILD}/plain"], "java": [*JAVA, "Plain"]}
 
 
-class Instance:
-    def __init__(self, name: str, command: list[str], link: Link, database_url: str, logs: Path) -> None:
-        self.name, self.link, self._port, self._log = name, link, free_port(), logs / f"{name}.log"
+@cache
+def build(language: str) -> None:
+    subprocess.run([HERE / "check", language], env=USER_ENVIRONMENT, check=True)
+
+
+class Service:
+    """A running service that connects to `servers`."""
+
+    def __init__(self, name: str, command: list[str], servers: str, database_url: str, logs: Path) -> None:
+        self.name, self._port, self._log = name, free_port(), logs / f"{name}.log"
         environment = os.environ | {
-            "QUORATE_SERVERS": link.connect,
+            "QUORATE_SERVERS": servers,
             "DATABASE_URL": f"{database_url}&application_name={name}",
             "SPRING_DATASOURCE_URL": f"jdbc:{database_url}&ApplicationName={name}",
             "LISTEN": f"127.0.0.1:{self._port}",
@@ -69,6 +82,14 @@ class Instance:
             with suppress(ProcessLookupError):
                 self.signal_group(signal.SIGKILL)
             self.process.wait()
+
+
+class Instance(Service):
+    """A service behind a link, which the test can cut."""
+
+    def __init__(self, name: str, command: list[str], link: Link, database_url: str, logs: Path) -> None:
+        super().__init__(name, command, link.connect, database_url, logs)
+        self.link = link
 
 
 def receive(connection: HTTPConnection) -> tuple[int, bytes]:
