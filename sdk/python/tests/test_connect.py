@@ -87,6 +87,8 @@ def test_an_outage_names_the_servers_and_the_cause(dial, refusing):
         ({"ca": "/missing.pem", "server_name": "zk"}, "QUORATE_CA=/missing.pem"),
         ({"ca": __file__, "server_name": "zk"}, "QUORATE_CA=.*PEM"),
         ({"auth": "@/missing"}, "cannot read /missing"),
+        ({"auth": "@/dev/null"}, "no credentials"),
+        ({"auth": " "}, "not valid"),
         ({"auth": "scram:me:secret"}, "scheme scram"),
         ({"auth": "kerberos"}, "scheme kerberos"),
         ({"auth": "me:secret:x"}, "not valid"),

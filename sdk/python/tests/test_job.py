@@ -4,10 +4,11 @@ import asyncio
 import json
 import subprocess
 import threading
+import time
 from datetime import datetime, timedelta
 
 import pytest
-from quorate_locks import Election, IncompatiblePath, LockLost, NotAcquired, PeriodicJob, Stopped, Unavailable
+from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired, PeriodicJob, Stopped, Unavailable
 from quorate_locks._job_record import JobRecord
 from quorate_locks._periods import Schedule
 from quorate_locks.testing import find_binary
@@ -92,6 +93,17 @@ def test_a_name_waits_through_an_outage_and_an_interval_gives_up(ensemble, clien
         job.run_once(1, never)
     link.heal()
     assert named.result(LIMIT_S) and isinstance(taken.exception(LIMIT_S), NotAcquired)
+
+
+def test_a_read_ends_with_the_lease_around_it(ensemble, dial, path):
+    link = ensemble.link()
+    # The read's own limit of 40 s is far beyond the lease.
+    job, started_at = PeriodicJob(dial(link.connect), path), time.monotonic()
+    holder = dial(link.connect, timeout=4)
+    with pytest.raises((Unavailable, LockLost)), Lock(holder, f"{path}-outer", exit_on_overrun=False).hold():
+        link.cut()
+        job.status()
+    assert time.monotonic() - started_at < 40
 
 
 def test_a_period_is_done_only_after_the_works_threads(client, path):

@@ -66,11 +66,15 @@ def joined(tenure: Tenure, function: Callable[[], _T]) -> Callable[[], _T]:
 
 def check_enclosing() -> None:
     """Raises `Stopped` if a block that waits for this thread has been signalled."""
-    for block in _running():
-        if block.thread == threading.get_ident() or _is_joined(block):
-            block.check()
-            if block.stopping.is_set():
-                raise block.stop_error()
+    for block in _waiting():
+        block.check()
+        if block.stopping.is_set():
+            raise block.stop_error()
+
+
+def is_enclosing_endangered() -> bool:
+    """Returns true if a block that waits for this thread is losing its lease, so that any wait could be an overrun."""
+    return any(block.is_endangered for block in _waiting())
 
 
 def deadlock(tenure: Tenure) -> str:
@@ -88,6 +92,10 @@ def deadlock(tenure: Tenure) -> str:
 def _running() -> list[Tenure]:
     """Returns the blocks of this context, from the innermost."""
     return [it for it in _blocks.get() if not it.has_ended and it.runtime.pid == os.getpid()]
+
+
+def _waiting() -> list[Tenure]:
+    return [it for it in _running() if it.thread == threading.get_ident() or _is_joined(it)]
 
 
 def _encloses(block: Tenure, tenure: Tenure) -> bool:

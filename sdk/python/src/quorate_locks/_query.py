@@ -5,6 +5,7 @@ from typing import Generic, TypeVar
 
 from kazoo import exceptions
 
+from . import _nesting
 from ._errors import Deadlock, Unavailable
 from ._loop import Latch, now
 from ._requests import TRANSIENT
@@ -28,7 +29,11 @@ class Query(Generic[_T]):
         runtime.start(self._run())
 
     def get(self) -> _T:
-        self._done.wait(self._limit_s)
+        """Gives up early if a lock around the caller is running out, because no stop signal reaches this wait."""
+        deadline = now() + self._limit_s
+        while not self._done.wait(max(0.0, min(RETRY_S, deadline - now()))):
+            if now() >= deadline or _nesting.is_enclosing_endangered():
+                break
         return self._result()
 
     async def get_async(self) -> _T:

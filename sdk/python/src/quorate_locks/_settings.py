@@ -83,7 +83,7 @@ class Tls:
 def with_login(options: dict[str, Any]) -> dict[str, Any]:
     """Returns `options` with the credentials of QUORATE_AUTH."""
     options = dict(options)
-    for line in _credentials(_variable("AUTH").lstrip().rstrip("\r\n")):
+    for line in _credentials(_variable("AUTH")):
         scheme, _, proof = line.partition(":")
         scheme, (user, has_password, password) = scheme.strip(), proof.partition(":")
         if scheme in ("kerberos", "scram"):
@@ -103,9 +103,9 @@ def with_login(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _credentials(value: str) -> list[str]:
-    if not value.startswith("@"):
-        return [value] if value else []
-    path = Path(value[1:].rstrip()).expanduser()
+    if not value.lstrip().startswith("@"):
+        return [value.lstrip().rstrip("\r\n")] if value else []
+    path = Path(value.strip()[1:]).expanduser()
     try:
         text = path.read_text("utf-8-sig")
     except (OSError, UnicodeError) as error:
@@ -115,4 +115,7 @@ def _credentials(value: str) -> list[str]:
         raise InvalidSettings(f"QUORATE_AUTH: {path} is a JAAS file: use a file with the line sasl:user:password")
     lines = [it for it in map(str.lstrip, text.split("\n")) if it and not it.startswith("#")]
     # Trailing whitespace is part of a password, unless it follows the closing quote.
-    return [it.rstrip()[1:-1] if it[0] == it.rstrip()[-1] == '"' else it for it in lines]
+    lines = [it.rstrip()[1:-1] if it[0] == it.rstrip()[-1] == '"' else it for it in lines]
+    if all(it.startswith("etcd:") for it in lines):
+        raise InvalidSettings(f"QUORATE_AUTH: {path} contains no credentials: add a line such as digest:user:password")
+    return lines

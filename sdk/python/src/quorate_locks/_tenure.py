@@ -82,7 +82,8 @@ class Tenure:
         self.followed: list[Tenure] = []
         self.inherited: list[Tenure] = []
         self.stopped_by: Tenure | None = None
-        self._is_endangered = False
+        # The lease has ended or is about to.
+        self.is_endangered = False
         self.cause = self.reason = self.loss = ""
         self.is_signalled = self.is_overdue = False
         self._signalled_at = self._lost_at = self._supervised_at = now()
@@ -139,7 +140,7 @@ class Tenure:
         with self._mutex:
             if self.has_ended:
                 return
-            self._is_endangered = bool(self.token) and self._apply_deadlines()
+            self.is_endangered = bool(self.token) and self._apply_deadlines()
             if self.target.is_shut_down:
                 self.stop(SHUT_DOWN, "the process is shutting down")
             elif self._cancel and not self.has_begun and self._cancel.is_set():
@@ -159,7 +160,7 @@ class Tenure:
         return bool(self.loss) or age >= STOP
 
     def _follow(self, outer: "Tenure") -> None:
-        is_due = outer._is_endangered or (outer in self.followed and outer.stopping.is_sent)
+        is_due = outer.is_endangered or (outer in self.followed and outer.stopping.is_sent)
         if is_due and not (self.cause or outer.has_ended):
             self.stopped_by = outer
             self.stop("requested", f"the enclosing work under {outer.target.path} is stopping")
