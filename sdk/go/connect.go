@@ -100,7 +100,7 @@ func Connect(ctx context.Context, options ...ConnectOption) (*zk.Conn, error) {
 		return nil, fmt.Errorf("cannot connect to %s: %w", strings.Join(servers, ","), err)
 	}
 	if orphan.session != 0 {
-		takeOver(ctx, own, orphan)
+		takeOver(ctx, own, orphan, t.security.logins)
 	}
 	return conn, nil
 }

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	opClose, opGetEphemerals int32 = -11, 103
-	xidEvent                 int32 = -1
-	handshakeBytesMax              = 256
-	passwordBytes                  = 16
+	opClose, opAuth, opGetEphemerals int32 = -11, 100, 103
+	xidEvent, xidAuth                int32 = -1, -4
+	handshakeBytesMax                      = 256
+	passwordBytes                          = 16
 )
 
 var errNotZooKeeper = errors.New("the response is not ZooKeeper's: check the port, and whether it needs TLS")
@@ -50,6 +50,12 @@ func readFrame(source io.Reader, limit uint32) ([]byte, error) {
 func handshakeOf(t ticket, timeout time.Duration) []byte {
 	const version, lastZxid = int32(0), int64(0)
 	return frameOf(version, lastZxid, int32(timeout.Milliseconds()), t.session, int32(passwordBytes), t.password)
+}
+
+// loginOf returns the request that adds an identity to a connection.
+func loginOf(it login) []byte {
+	const kind = int32(0)
+	return frameOf(xidAuth, opAuth, kind, int32(len(it.scheme)), []byte(it.scheme), int32(len(it.proof)), []byte(it.proof))
 }
 
 // parseHandshake returns the session 0 if the requested one has ended.

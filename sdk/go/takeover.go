@@ -23,13 +23,13 @@ const (
 )
 
 // takeOver only logs a failure, because the session then expires as it would without a ticket.
-func takeOver(ctx context.Context, own *target, orphan ticket) {
-	if err := closeSession(ctx, own, orphan); err != nil {
+func takeOver(ctx context.Context, own *target, orphan ticket, logins []login) {
+	if err := closeSession(ctx, own, orphan, logins); err != nil {
 		own.log().Warn("cannot close the previous process's session, which has to expire", "session", fmt.Sprintf("%#x", uint64(orphan.session)), "error", err)
 	}
 }
 
-func closeSession(ctx context.Context, own *target, orphan ticket) error {
+func closeSession(ctx context.Context, own *target, orphan ticket, logins []login) error {
 	timeout := own.session.timeout()
 	ctx, cancel := context.WithTimeout(ctx, timeout/4+reportLimit)
 	defer cancel()
@@ -45,6 +45,12 @@ func closeSession(ctx context.Context, own *target, orphan ticket) error {
 	// The session may have ended, or belong to another ensemble.
 	if resumed, _, err := parseHandshake(body); err != nil || resumed.session != orphan.session {
 		return err
+	}
+	// A server that requires a login serves no other request before it.
+	for _, it := range logins {
+		if _, err := exchange(socket, loginOf(it)); err != nil {
+			return err
+		}
 	}
 	if body, err = exchange(socket, frameOf(int32(1), opGetEphemerals, int32(len("/")), []byte("/"))); err != nil {
 		return err

@@ -5,9 +5,12 @@ package quorate
 // Takeover with a ticket file. Each owner is a copy of the test binary.
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-zookeeper/zk"
 	"quorate/sdk/go/quoratetest"
 )
 
@@ -89,6 +93,32 @@ func TestATakeoverRecordsItsCause(t *testing.T) {
 	awaitChildren(mustConnect(t, WithServers(server), WithTicketFile(file)), 0)
 	if r := readRecord(t, lock); field[tenureNotes](r, "tenure").Cause != "killed" || r.token() != before.token() {
 		t.Errorf("got %s", r.encode())
+	}
+}
+
+func TestATakeoverLogsIn(t *testing.T) {
+	t.Parallel()
+	directory, reserved := t.TempDir(), listen(t, "127.0.0.1:0")
+	config, file := filepath.Join(directory, "zoo.cfg"), filepath.Join(directory, "ticket")
+	settings := fmt.Sprintf("dataDir=%s/data\nclientPortAddress=127.0.0.1\nclientPort=%d\nadmin.enableServer=false\n"+
+		"enforce.auth.enabled=true\nenforce.auth.schemes=digest\n", directory, reserved.Addr().(*net.TCPAddr).Port)
+	check(t, errors.Join(os.WriteFile(config, []byte(settings), 0o600), reserved.Close()), nil)
+	server := exec.Command(cmp.Or(os.Getenv("QUORATE_BIN"), "quorate"), "serve", config)
+	check(t, server.Start(), nil)
+	t.Cleanup(func() { _, _ = server.Process.Kill(), server.Wait() })
+	login := withVariables("QUORATE_SERVER", reserved.Addr().String(), "QUORATE_AUTH", "digest:user:password")
+	link := listen(t, "127.0.0.1:0")
+	go relay(link, reserved.Addr().String)
+	// This waits for the server, which the relay does not.
+	mustConnect(t, login)
+	owner := mustConnect(t, login, WithServers(link.Addr().String()), WithTicketFile(file))
+	_, err := owner.Create("/held", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
+	check(t, err, nil)
+	// A copy of the file and a client that cannot reconnect stand for a dead process.
+	check(t, errors.Join(os.Link(file, file+"-copy"), link.Close()), nil)
+	successor := mustConnect(t, login, WithTicketFile(file+"-copy"))
+	if exists, _, err := successor.Exists("/held"); exists || err != nil {
+		t.Errorf("got %v, %v", exists, err)
 	}
 }
 
