@@ -88,10 +88,11 @@ final class Attempt {
         try {
             while (true) {
                 boolean mayOutlastLease = outcome == State.DONE && !isInterrupted;
+                // The work may have used up the interrupt of an enclosing lock, which would overrun during this wait.
+                BooleanSupplier mayWait = () -> tenure.releaseLimitNs() > 0
+                        || mayOutlastLease && !tenure.isEnclosingUnconfirmed() && isPatient.getAsBoolean();
                 try {
-                    record.write(Wait.asLongAs(session,
-                            () -> tenure.releaseLimitNs() > 0 || mayOutlastLease && isPatient.getAsBoolean()),
-                            acquisition.holder(), ended, true);
+                    record.write(Wait.asLongAs(session, mayWait), acquisition.holder(), ended, true);
                     isDone = outcome == State.DONE;
                     return;
                 } catch (InterruptedException error) {

@@ -16,6 +16,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.curator.framework.CuratorFramework;
 import org.junit.jupiter.api.Test;
 
@@ -92,6 +93,22 @@ class JobTest extends ServerTestBase {
         }
         assertThrows(IllegalArgumentException.class, () -> job().runOnce("", run -> fail()));
         assertThrows(IllegalArgumentException.class, () -> job().runOnce(Duration.ofMillis(1500), run -> fail()));
+    }
+
+    @Test
+    void finishedWorkDoesNotWaitThroughAnOutageInsideALock() throws Exception {
+        QuorateExtension.Link link = quorate.link();
+        CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(4000));
+        Options tolerant = Options.DEFAULT.withExitOnOverrun(false);
+        assertThrows(LockException.class, () -> new DistributedLock(own, "/outer", tolerant)
+                .run(held -> new PeriodicJob(own, "/jobs/a", tolerant).runOnce("1", run -> {
+                    link.cut();
+                    // The work outlasts the stop signal, but does not ask for it, and so counts as done.
+                    while (!Thread.currentThread().isInterrupted()) {
+                        LockSupport.park();
+                    }
+                })));
+        link.heal();
     }
 
     @Test
