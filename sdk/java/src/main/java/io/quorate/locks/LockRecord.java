@@ -144,6 +144,8 @@ final class LockRecord {
         JsonElement tenure = changed.get("tenure");
         boolean isCurrent = tenure instanceof JsonObject && text(tenure.getAsJsonObject(), "node").equals(holder());
         (isCurrent ? tenure.getAsJsonObject() : addTenure(changed, holder())).addProperty("cause", "killed");
+        // A record without a token implies the zxid of its last write, which this one changes.
+        changed.addProperty("token", token());
         return new LockRecord(recipe, changed, version, mzxid);
     }
 

@@ -34,11 +34,14 @@ final class TicketFile {
 
     private final Path path;
     private final CuratorFramework client;
+    /** A new {@code FILE.lock} proves nothing, because a running owner may hold one that has been deleted. */
+    private final boolean hadLockFile;
     private long written;
 
-    private TicketFile(Path path, CuratorFramework client) {
+    private TicketFile(Path path, CuratorFramework client, boolean hadLockFile) {
         this.path = path;
         this.client = client;
+        this.hadLockFile = hadLockFile;
     }
 
     /** Takes the file for {@code client}. Within a process, the file passes on once its previous client is closed. */
@@ -48,13 +51,14 @@ final class TicketFile {
                 throw new IOException("it is a directory");
             }
             Path path = named.toAbsolutePath().getParent().toRealPath().resolve(named.getFileName());
+            boolean hadLockFile = Files.exists(Path.of(path + ".lock"));
             CuratorFramework previous = OWNERS.get(path);
             if (previous != null ? previous.getState() != CuratorFrameworkState.STOPPED : !lock(path)) {
                 throw new LockException(named + " belongs to a process that is still running: "
                         + "give each client its own ticket file", null);
             }
             OWNERS.put(path, client);
-            return new TicketFile(path, client);
+            return new TicketFile(path, client, hadLockFile);
         } catch (IOException error) {
             throw new IOException("cannot use the ticket file " + named + " (" + error + "): "
                     + "name a file in a writable directory", error);
@@ -85,6 +89,9 @@ final class TicketFile {
             Optional<Ticket> ticket = Ticket.parse(Files.readString(path, ISO_8859_1));
             if (ticket.isEmpty()) {
                 Tenure.LOG.warn("{} is damaged or was not written by Java, so its session has to expire", path);
+            } else if (!hadLockFile) {
+                Tenure.LOG.warn("{}.lock was deleted, so its owner may be running, and its session has to expire", path);
+                return Optional.empty();
             }
             return ticket;
         } catch (NoSuchFileException error) {

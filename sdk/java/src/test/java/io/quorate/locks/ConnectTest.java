@@ -85,6 +85,13 @@ class ConnectTest extends ServerTestBase {
     }
 
     @Test
+    void aTicketWhoseLockFileWasDeletedIsLeftAlone() throws Exception {
+        String line = new Ticket(1, new byte[16]).encode();
+        TicketFile file = TicketFile.claim(Files.writeString(directory.resolve("ticket"), line), client);
+        assertTrue(Ticket.parse(line).isPresent() && file.read().isEmpty());
+    }
+
+    @Test
     void anUnreachableEnsembleIsNamedWithItsCause() {
         QuorateExtension.Link link = quorate.link();
         link.cut();

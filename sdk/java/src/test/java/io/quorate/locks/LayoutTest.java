@@ -29,6 +29,12 @@ class LayoutTest {
     }
 
     @Test
+    void markingAHolderAsKilledKeepsItsImpliedToken() throws Exception {
+        byte[] marked = parse("{\"recipe\":\"lock\",\"node\":\"a\"}").killed().encode();
+        assertEquals(10, LockRecord.parse("/lock", Layout.LOCK, marked, 1, 20).token());
+    }
+
+    @Test
     void childrenAreClassified() throws Exception {
         for (JsonElement element : samples("children").getAsJsonArray()) {
             JsonObject sample = element.getAsJsonObject();
