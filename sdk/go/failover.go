@@ -41,7 +41,7 @@ func (f *failover) monitor(transport transport, rule *silence) {
 		}) {
 		case stepProbe:
 			round.cancel()
-			round = startProbes(transport.dialer(), current.server, transport.servers(current), timeout/4)
+			round = startProbes(transport.dialer(), current.server, transport.servers(current), rule.moves, timeout/4)
 		case stepLeave:
 			if transport.leave(current, round.servers, *serving) {
 				f.latest.Load().log().Warn("leaving a silent server for one that responds", "server", current.server, "next", *serving)

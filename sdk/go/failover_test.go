@@ -138,7 +138,8 @@ func TestAHolderBehindOneAddressLeavesASilentServer(t *testing.T) {
 			var turn atomic.Int64
 			listener := listen(t, "127.0.0.1:0")
 			go relay(listener, func() string {
-				return []string{ensemble.Servers[2], link.Servers[0], ensemble.Servers[1]}[turn.Add(1)%3]
+				// With two servers, the first move returns to the silent one.
+				return []string{ensemble.Servers[1], link.Servers[0]}[turn.Add(1)%2]
 			})
 			conn := open(t, listener.Addr().String())
 			check(t, NewLock(conn, "/"+name).Run(background, func(ctx context.Context, _ int64) error {

@@ -18,6 +18,7 @@ import (
 )
 
 // balancerProbes is the number of probes through a single address, of which a balancer may send some to the silent server.
+// A round after an odd number of moves has one more, so that a round robin cannot return the client there twice in a row.
 const balancerProbes = 3
 
 // probes is one round of concurrent probes.
@@ -29,12 +30,12 @@ type probes struct {
 	serving atomic.Pointer[string]
 }
 
-func startProbes(dial zk.Dialer, current string, servers []string, limit time.Duration) *probes {
+func startProbes(dial zk.Dialer, current string, servers []string, moves int, limit time.Duration) *probes {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	round := &probes{servers: servers, cancel: cancel}
 	isSingle := slices.Equal(slices.Compact(slices.Clone(servers)), []string{current})
 	if isSingle {
-		servers = make([]string, balancerProbes)
+		servers = make([]string, balancerProbes+moves%2)
 		for at := range servers {
 			servers[at] = current
 		}

@@ -4,9 +4,10 @@ import asyncio
 import contextlib
 import socket
 import threading
+from types import SimpleNamespace
 
 import pytest
-from quorate_locks import Lock
+from quorate_locks import Lock, _silence
 from quorate_locks._connection import Server
 from quorate_locks._runtime import Runtime
 from quorate_locks._silence import Round
@@ -36,6 +37,16 @@ def test_a_probes_reply_is_classified(client, spawn, reply, is_current, is_only,
             link.sendall(reply)
         probe.result(LIMIT_S)
     assert (probes.is_current_alive, bool(probes.other)) == (answer == "current", answer == "other")
+
+
+@pytest.mark.parametrize(("moves", "count"), [(0, 3), (1, 4), (2, 3)])
+def test_the_probes_of_one_address_alternate_in_number(monkeypatch, moves, count):
+    started, server = [], Server("balancer", "127.0.0.1", 1)
+    monkeypatch.setattr(_silence, "start_thread", lambda *arguments: started.append(arguments))
+    failover = _silence.Failover(SimpleNamespace(servers=lambda: {server}), lambda: True)
+    failover.silence.moves = moves
+    failover._probe_all(Round(), server[1:], LIMIT_S)
+    assert len(started) == count
 
 
 def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensemble, connect, path, caplog, spawn):

@@ -20,7 +20,8 @@ PROBE, _PAUSE = 1 / 8, 1 / 16
 # The silence before leaving. Abandoning a handshake fails no request, and part of the lease has already passed.
 _PATIENCE = {"silent": 1 / 4, "handshake": 1 / 16}
 _DOUBLINGS_MAX = 4
-# The probes for a single address, which may be a balancer.
+# The probes for a single address, which may be a balancer. A round after an odd number of moves has one more, so that
+# a round robin cannot return this client to the silent server twice in a row.
 _BALANCED_PROBES = 3
 _NOT_SERVING = (b"not currently serving", b"Mode: read-only", b"Leader: unknown")
 
@@ -109,7 +110,7 @@ class Failover:
         others = [it for it in servers if it[1:] != address]
         if others:
             start_thread("probe", self._probe, probes, current, True, limit_s)
-        for server in others or [current] * _BALANCED_PROBES:
+        for server in others or [current] * (_BALANCED_PROBES + self.silence.moves % 2):
             start_thread("probe", self._probe, probes, server, False, limit_s, not others)
 
     def _probe(self, probes: Round, server: Server, is_current: bool, limit_s: float, is_only: bool = False) -> None:

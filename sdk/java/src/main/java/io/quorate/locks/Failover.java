@@ -68,7 +68,7 @@ final class Failover {
         InetSocketAddress current = step == Silence.Step.PROBE ? transport.address(socket) : null;
         if (current != null) {
             probe = new Probe(current, transport.handle.getClientConfig(), session.timeoutNs());
-            probe.start(session.servers());
+            probe.start(session.servers(), silence.moves());
         } else if (step == Silence.Step.LEAVE) {
             transport.move(socket, last.other());
             Session.THREADS.execute(() -> Tenure.LOG.warn("the server {} is silent; moving the session to {}, which responds",

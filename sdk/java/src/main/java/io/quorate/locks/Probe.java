@@ -25,7 +25,10 @@ import org.apache.zookeeper.common.X509Exception;
 final class Probe {
     /** Each address takes a thread. A larger list is sampled. */
     private static final int OTHERS_MAX = 16;
-    /** The probes of a lone address, which may be a balancer. */
+    /**
+     * The probes of a lone address, which may be a balancer. A round after an odd number of moves has one more, so that
+     * a round robin cannot return the client to the silent server twice in a row.
+     */
     private static final int BALANCED_PROBES = 3;
     private static final int REPLY_BYTES = 4096;
 
@@ -46,14 +49,14 @@ final class Probe {
         timeoutMs = (int) (timeoutNs / 1_000_000);
     }
 
-    void start(String connectString) {
+    void start(String connectString, int moves) {
         List<InetSocketAddress> listed = new ConnectStringParser(connectString).getServerAddresses();
         Collections.shuffle(listed);
         CompletableFuture<?>[] lookups = listed.stream().limit(OTHERS_MAX)
                 .map(server -> CompletableFuture.runAsync(() -> resolve(server), Session.THREADS))
                 .toArray(CompletableFuture<?>[]::new);
         CompletableFuture.allOf(lookups).thenRun(() -> {
-            for (int count = 0; count < BALANCED_PROBES && others.get() == 0; count++) {
+            for (int count = 0; count < BALANCED_PROBES + moves % 2 && others.get() == 0; count++) {
                 Session.THREADS.execute(this::askBalancer);
             }
         });

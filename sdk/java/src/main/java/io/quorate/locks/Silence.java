@@ -27,6 +27,11 @@ final class Silence {
         unconfirmedMoves = 0;
     }
 
+    /** Returns the number of moves since the last confirmation. */
+    int moves() {
+        return unconfirmedMoves;
+    }
+
     Step next(long now, long timeout, Link link, Answers answers) {
         if (now - lastTick > timeout / 16) {
             // After even a short pause of this process, the current server's answer may be unread.

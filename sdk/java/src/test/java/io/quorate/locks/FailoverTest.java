@@ -106,12 +106,26 @@ class FailoverTest extends ServerTestBase {
     }
 
     @Test
+    void oneAddressGetsAFourthProbeAfterAMove() throws Exception {
+        try (ServerSocket balancer = new ServerSocket(0, 4, InetAddress.getByName("127.0.0.1"))) {
+            Probe probe = new Probe((InetSocketAddress) balancer.getLocalSocketAddress(), new ZKClientConfig(),
+                    SECONDS.toNanos(600));
+            probe.start("127.0.0.1:" + balancer.getLocalPort(), 1);
+            balancer.setSoTimeout(60_000);
+            for (int count = 0; count < 4; count++) {
+                balancer.accept().close();
+            }
+            probe.close();
+        }
+    }
+
+    @Test
     void aServerThatAnswersOrClosesAProbeIsNotSilent() throws Exception {
         for (String reply : List.of("", "srvr is not executed because it is not in the whitelist.")) {
             try (ServerSocket current = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
                 Probe probe = new Probe((InetSocketAddress) current.getLocalSocketAddress(), new ZKClientConfig(),
                         SECONDS.toNanos(600));
-                probe.start(quorate.connect());
+                probe.start(quorate.connect(), 0);
                 try (Socket accepted = current.accept()) {
                     accepted.getInputStream().readNBytes(4);
                     await(() -> probe.answers() == Silence.Answers.OTHER);
