@@ -1,4 +1,4 @@
-//! Checks the sizing guide: three servers under a memory limit, with the quota that the guide allows and a full store.
+//! Checks the sizing guide: three servers under a memory limit, with a full store.
 //!
 //! Each step runs one command at its largest size. A server may refuse it for lack of memory, but must neither exit nor cause
 //! an election. Small keys are the worst case, because each needs a tombstone when it is deleted.
@@ -32,7 +32,7 @@ use crate::{machine, report_progress};
 const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 const HASH: &str = "/etcdserverpb.Maintenance/HashKV";
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
-/// The guide's formula is twice the quota plus this.
+/// The limit is twice the quota plus this, so that either the quota or the capacity is reached first.
 const BASE_MIB: u64 = 200;
 /// Just below the default limits for a request.
 const VALUE_BYTES_MAX: usize = 1_570_000;
@@ -185,6 +185,7 @@ fn refusal(error: anyhow::Error) -> Result<&'static str> {
     match format!("{error:#}").replace("%20", " ") {
         text if text.contains("space exceeded") => Ok("refused by the quota"),
         text if text.contains("memory budget") => Ok("refused by the budget"),
+        text if text.contains("capacity") => Ok("refused by the capacity"),
         text if text.contains("memory limit") => Ok("refused by the backstop"),
         _ => Err(error),
     }

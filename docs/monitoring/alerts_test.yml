@@ -188,8 +188,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: zookeeper, instance: a }
             exp_annotations:
-              summary: "The data on a takes 90% of the memory that is left for it"
-              description: "The server may be killed when it reaches its memory limit. Add memory, delete data, or compact etcd's history."
+              summary: "The data on a takes 90% of the ensemble's capacity"
+              description: "At the capacity, writes that add data are rejected. Delete data, compact etcd's history, or enlarge the server that quorate health names."
 
   - name: a new gap in the archive is noticed at once, and not for ever
     interval: 1m

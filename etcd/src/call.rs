@@ -339,11 +339,28 @@ impl Call {
     }
 
     pub(crate) async fn write(&self, request: Request) -> Result<Answer, Status> {
-        let admitted = self.admit_write(request).await?;
+        self.write_copying(request, 0).await
+    }
+
+    /// `copied_bytes` are those of existing values that the write stores again.
+    pub(crate) async fn write_copying(
+        &self,
+        request: Request,
+        copied_bytes: u64,
+    ) -> Result<Answer, Status> {
+        let admitted = self.admit_copying(request, copied_bytes).await?;
         self.try_write(admitted).await.map_err(failed)
     }
 
     pub(crate) async fn admit_write(&self, request: Request) -> Result<AdmittedWrite, Status> {
+        self.admit_copying(request, 0).await
+    }
+
+    async fn admit_copying(
+        &self,
+        request: Request,
+        copied_bytes: u64,
+    ) -> Result<AdmittedWrite, Status> {
         if let Request::Op(op) = &request {
             let is_permitted = |store: &Store| match store.auth().check_root(&self.caller) {
                 Ok(()) => store.check_served(),
@@ -352,11 +369,14 @@ impl Call {
             };
             self.check_large_write(is_permitted).await?;
         }
-        let afforded = self.peer.client.until_snapshots_afford(&request).await;
-        let claimed = afforded.and_then(|()| self.peer.client.claim_growth(&request));
-        claimed.map_err(|it| errors::low_memory(it, self.streams))?;
         let admitted = self.peer.client.admit_write(self.caller.clone(), request);
-        admitted.await.map_err(|exceeded| limited(&exceeded))
+        let mut write = admitted.await.map_err(|exceeded| limited(&exceeded))?;
+        let client = &self.peer.client;
+        let entered = client.enter_window(&mut write, copied_bytes).await;
+        entered.map_err(failed)?;
+        let claimed = client.claim_growth(&write);
+        claimed.map_err(|it| errors::low_memory(it, self.streams))?;
+        Ok(write)
     }
 
     /// With the error as the server has it.

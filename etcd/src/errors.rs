@@ -1,7 +1,6 @@
 //! Refusals as etcd's clients know them: they compare the code and the text.
 
 use quorate_server::serving::kv::KvError;
-use quorate_server::serving::memory::LowMemory;
 use quorate_server::traffic::LimitExceeded;
 use quorate_state::kv::Error;
 use tonic::{Code, Status};
@@ -30,7 +29,7 @@ fn exhausted(is_stream: bool) -> Code {
     }
 }
 
-pub(crate) fn low_memory(shortage: LowMemory, is_stream: bool) -> Status {
+pub(crate) fn low_memory(shortage: impl std::fmt::Display, is_stream: bool) -> Status {
     Status::new(exhausted(is_stream), format!("quorate: {shortage}"))
 }
 

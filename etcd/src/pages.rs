@@ -133,10 +133,8 @@ pub(crate) async fn problem(
         ));
     }
     // Like NOSPACE, this must not fail `/readyz`: the operator needs the server to delete data.
-    if needs_space && server.backstop.rejects_growth() {
-        return Some(
-            "the server is close to its memory limit, and rejects writes that add data".to_owned(),
-        );
+    if let Some(reason) = server.lack_of_room().filter(|_| needs_space) {
+        return Some(reason.to_string());
     }
     match tokio::time::timeout(READ_PATIENCE, server.catch_up_kv()).await {
         Ok(Ok(())) => None,

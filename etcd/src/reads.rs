@@ -58,9 +58,9 @@ impl Call {
             op => self.look(|store| store.cost(&self.caller, op))?,
         };
         let charge = self.reserve(cost.pairs, cost.bytes)?;
-        self.claim_memory(MemoryClaim::Data(cost.copied_bytes))?;
         self.claim_memory(MemoryClaim::Operation(cost.tombstone_bytes))?;
-        Ok((self.write(Request::Op(op)).await?, charge))
+        let written = self.write_copying(Request::Op(op), cost.copied_bytes);
+        Ok((written.await?, charge))
     }
 
     /// A read reserves no `bytes`: its response follows immediately, and is charged at its real size.

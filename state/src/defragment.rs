@@ -10,14 +10,13 @@
 
 use std::collections::BinaryHeap;
 
+use crate::footprint::CLASS_BYTES_MAX;
 use crate::kv::Store;
 use crate::state::State;
 
 /// One step visits this many items, or copies this many bytes: less than a millisecond.
 const STEP_ITEMS: u32 = 2_048;
 const STEP_BYTES: usize = 1 << 20;
-/// The allocator gives a larger value pages of its own.
-const MOVED_BYTES_MAX: usize = 80 << 10;
 /// The allocator's pages begin at multiples of 64 KiB.
 const PAGE_SHIFT: u32 = 16;
 
@@ -119,7 +118,7 @@ impl State {
                         Table::Versions => Phase::Copy,
                     };
                     let allocation = self.allocation(table, item);
-                    let movable = allocation.filter(|it| (1..=MOVED_BYTES_MAX).contains(&it.len()));
+                    let movable = allocation.filter(|it| (1..=CLASS_BYTES_MAX).contains(&it.len()));
                     pass.listed
                         .extend(movable.map(|it| (page_of(it), table, item)));
                     (allocation.map(|_| 0), following)
@@ -129,7 +128,7 @@ impl State {
                         return Defragmented::Completely;
                     };
                     let length = self.allocation(table, item).map_or(0, <[u8]>::len);
-                    if (1..=MOVED_BYTES_MAX).contains(&length) {
+                    if (1..=CLASS_BYTES_MAX).contains(&length) {
                         originals.extend(self.reallocate(table, item));
                     }
                     (Some(length), Phase::Copy)

@@ -7,6 +7,8 @@ use std::ops::Add;
 
 use crate::state::State;
 
+/// The allocator's largest size class.
+pub(crate) const CLASS_BYTES_MAX: usize = 80 << 10;
 /// A session's slot and its entry in the index.
 const SESSION_BYTES: u64 = 80;
 
@@ -26,6 +28,23 @@ pub struct Footprint {
     /// compacted, and the end of a session lists the paths of its ephemeral znodes. A list of users or roles copies
     /// their names, and a change copies all of them if a snapshot is being written.
     pub deletion_bytes: u64,
+}
+
+impl Footprint {
+    /// The size that a capacity limits.
+    pub fn total_bytes(self) -> u64 {
+        self.stored_bytes + self.deletion_bytes
+    }
+}
+
+/// Returns what the allocator takes for a value of `len` bytes. It has four size classes per doubling, and gives a value beyond
+/// them pages of its own.
+pub(crate) fn allocated_bytes(len: usize) -> usize {
+    const PAGE_BYTES: usize = 64 << 10;
+    match len > CLASS_BYTES_MAX {
+        true => len.next_multiple_of(PAGE_BYTES),
+        false => len.next_multiple_of((len.next_power_of_two() / 8).max(1)),
+    }
 }
 
 impl Add for Footprint {

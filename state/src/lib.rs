@@ -50,7 +50,7 @@ pub use expiry::ExpiryQueue;
 pub use footprint::Footprint;
 pub use footprint::LEASE_MEMORY_BYTES;
 pub use kv::sizes::{ETCD_VERSION_BYTES, KEY_LIST_BYTES, LEASED_KEY_BYTES};
-pub use kv::versions::VERSION_BYTES;
+pub use kv::versions::{TOMBSTONE_BYTES, VERSION_BYTES};
 pub use partial::digests::{Digest, Digester, digest_in_stub};
 pub use partial::{OutOfScope, PartialState, Scope};
 pub use read::{Query, Reader, answer_bytes};

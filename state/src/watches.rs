@@ -173,6 +173,7 @@ struct Tally {
     recursive: usize,
     data_paths: usize,
     data_connections: usize,
+    path_bytes: usize,
 }
 
 impl Default for WatchTable {
@@ -446,6 +447,11 @@ impl WatchTable {
             .map_or(0, |watching| watching.path_bytes)
     }
 
+    /// Returns the sum of [`Self::path_bytes_of`] over all connections.
+    pub fn path_bytes(&self) -> usize {
+        self.tally.path_bytes
+    }
+
     /// Returns the data table's counts (`wchs`), which have never included child watches.
     pub fn data_watch_summary(&self) -> WatchSummary {
         WatchSummary {
@@ -567,10 +573,12 @@ impl Tally {
             (true, false) => {
                 connection.paths += 1;
                 connection.path_bytes += path_bytes;
+                self.path_bytes += path_bytes;
             }
             (false, true) => {
                 connection.paths -= 1;
                 connection.path_bytes -= path_bytes;
+                self.path_bytes -= path_bytes;
             }
             _ => {}
         }

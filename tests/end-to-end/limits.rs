@@ -442,13 +442,20 @@ fn top_and_the_metrics_show_the_users_and_namespaces_of_all_servers() {
 }
 
 #[test]
-fn health_notes_data_that_the_memory_limit_has_no_room_for() {
-    let unlimited = (1_u64 << 50).to_string();
-    let ensemble = servers(1, &[("quorate.memoryBudgetBytes", &unlimited)]);
-    assert_eq!(metric(&ensemble, 1, "quorate_stored_capacity_bytes"), 0);
-    let health = quorate(&ensemble, "health");
-    assert!(health.success, "{health:?}");
-    assert_names(&health.stdout, &["memory"]);
+fn health_notes_data_near_the_capacity_and_fails_at_it() {
+    let ensemble = servers(1, &[("quorate.capacityBytes", "1000000")]);
+    let mut session = Connection::open(ensemble.address(1), 30_000).unwrap();
+    for (path, bytes, is_healthy) in [("/a", 850_000, true), ("/b", 200_000, false)] {
+        let request = create(path, &vec![1; bytes], 0);
+        assert_eq!(session.ask(&request).code(), 0);
+        let health = quorate(&ensemble, "health");
+        assert_eq!(health.success, is_healthy, "{health:?}");
+        assert_names(&health.stdout, &["quorate.capacityBytes"]);
+    }
+    assert_eq!(
+        metric(&ensemble, 1, "quorate_stored_capacity_bytes"),
+        1_000_000
+    );
 }
 
 #[test]

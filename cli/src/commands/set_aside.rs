@@ -27,7 +27,8 @@ const UNUSABLE: &str = "unusable";
 /// Precedes the name of the directory, so that a second run continues in it.
 const UNFINISHED: &str = "`quorate set-aside` did not finish: run it again, to complete ";
 /// What a server stores besides its identity, snapshots and log, and the data that it has migrated from.
-const DATA: [&str; 9] = [
+const DATA: [&str; 10] = [
+    "capacity.json",
     "founding",
     "initialize",
     "lock-history.json",

@@ -186,8 +186,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The data on {{ $labels.instance }} takes {{ $value | humanizePercentage }} of the memory that is left for it"
-          description: "The server may be killed when it reaches its memory limit. Add memory, delete data, or compact etcd's history."
+          summary: "The data on {{ $labels.instance }} takes {{ $value | humanizePercentage }} of the ensemble's capacity"
+          description: "At the capacity, writes that add data are rejected. Delete data, compact etcd's history, or enlarge the server that quorate health names."
 
       - alert: QuorateLockFlapping
         expr: max by (namespace, job, directory) (quorate_lock_recent_disruptions{job=~"zookeeper|quorate|.*quorate.*-metrics"}) > 5

@@ -26,6 +26,7 @@ use crate::repair::history::remote::{send_head, send_value};
 use crate::repair::history::{HistoryError, Moment, Timeline};
 use crate::repair::offline::Folders;
 use crate::serving::node::Node;
+use crate::system::memory::capacity_within;
 
 /// How long a request waits for the previous one to end.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -111,7 +112,7 @@ pub(super) async fn accept(shared: &Shared, server: Arc<Node>, query: &Query) ->
     };
     let spare = server.backstop.spare_bytes();
     let unmeasured = || {
-        let capacity = server.memory_budget.data_capacity();
+        let capacity = capacity_within(server.memory_budget.limit);
         0_i64.saturating_add_unsigned(capacity.saturating_sub(server.stored_bytes()))
     };
     let for_data = server.backstop.data_headroom().unwrap_or_else(unmeasured);

@@ -48,7 +48,7 @@ pub(super) fn peer(server: &Node, states: Option<(u64, Vec<MemberState>)>) -> St
             "warning\tbackup\tthe last scheduled backup failed: {failure}"
         );
     }
-    if let Some(shortage) = server.memory_shortage() {
+    if let Some(shortage) = server.capacity_warning() {
         let _ = writeln!(text, "warning\tmemory\t{shortage}");
     }
     for finding in server.history_findings() {

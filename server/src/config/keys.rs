@@ -558,6 +558,8 @@ pub(super) const TABLES: &[&[Key]] = &[
             .flag("Limits", "requests-per-connection-max", "N", "QUORATE_REQUESTS_PER_CONNECTION_MAX"),
         key("quorate.bulkWritesMin", Number(1, I32_MAX), "32",
             "Minimum number of small writes that [bulk writers](guides/limits.md#fair-writes) may have in flight together while other clients write."),
+        key("quorate.capacityBytes", Number(0, BYTES_MAX), "0",
+            "This server's [capacity](guides/sizing.md#capacity) for stored data. 0 derives it from the memory limit and the disk."),
         key("quorate.memoryBudgetBytes", Number(0, BYTES_MAX), "0",
             "[Memory budget](guides/limits.md#memory-budget) for the requests and unsent responses of all clients. 0 means half of the memory limit."),
         key("quorate.requestBytesMax", Number(1, BYTES_MAX), "67108864",

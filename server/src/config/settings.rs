@@ -82,6 +82,8 @@ pub struct Config {
     pub outbox_bytes_max: u64,
     pub answer_bytes_max: u64,
     pub recursive_delete_max: u32,
+    /// `None` derives the capacity from the memory limit and the disk.
+    pub capacity_bytes: Option<u64>,
     /// `None` derives the budget from the memory limit of the process.
     pub memory_budget_bytes: Option<u64>,
     pub bulk_writes_min: u32,
@@ -213,6 +215,7 @@ impl Config {
             outbox_bytes_max: outbox_bytes,
             answer_bytes_max: check::at_least_a_frame(set, "quorate.answerBytesMax")?,
             recursive_delete_max: set.number("quorate.recursiveDeleteMax"),
+            capacity_bytes: set.bound("quorate.capacityBytes"),
             memory_budget_bytes: set.bound("quorate.memoryBudgetBytes"),
             bulk_writes_min: set.number("quorate.bulkWritesMin"),
             history_bytes: set.number("quorate.historyBytes"),

@@ -35,17 +35,16 @@ use crate::raft::election_pause::ElectionPause;
 use crate::raft::forwarding::OnRejection;
 use crate::raft::handle::Raft;
 use crate::raft::leadership::Leadership;
-use crate::raft::proposals::Proposals;
+use crate::raft::proposals::{Held, Proposals};
 use crate::raft::quorum_contact::QuorumContact;
 use crate::raft::read_index::{ReadIndexWaiter, ReadIndexes};
 use crate::raft::replication::{Forwarders, NewestTerm};
-use crate::raft::{Author, Role, ServerRun, Stopped, forwarding, network, snapshot_io};
+use crate::raft::{Author, Role, ServerRun, Stopped, forwarding};
 use crate::replica::Replica;
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
 use crate::system::clock::Clock;
-use crate::traffic::fairness::Ticket;
 
 /// Consensus could not be started, or has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -77,8 +76,6 @@ pub struct Consensus {
     pub(crate) snapshots: SnapshotStore,
     /// One snapshot is received at a time.
     snapshot_room: Arc<Semaphore>,
-    offers: Arc<crate::raft::offers::Offers>,
-    network: network::Network,
     compaction_failed: watch::Receiver<Option<String>>,
     leader_check: LeaderCheck,
     election_pause: Arc<ElectionPause>,
@@ -96,27 +93,12 @@ impl Consensus {
         self.author.run
     }
 
-    /// Takes a snapshot and sends it to `server`, although that server has the log. Only a leader may call this.
-    pub(crate) async fn send_new_snapshot(&self, server: u64) -> std::io::Result<()> {
-        let needed = self.raft.applied_index();
-        self.membership.compaction.take_extra().await;
-        let (view, applied) = (self.raft.view(), self.raft.applied_index());
-        let newest = snapshot_io::newest_up_to(&self.snapshots, applied.unwrap_or(0)).await?;
-        match newest.filter(|it| it.meta.last_log_id.map(|last| last.index) >= needed) {
-            Some(snapshot) if view.leads() => self.network.send(server, &view.vote, snapshot).await,
-            Some(_) => Ok(()),
-            None => Err(std::io::Error::other(
-                "no new snapshot was written, which needs twice its size in free disk space",
-            )),
-        }
-    }
-
     /// Builds a command of one of this server's connections, with the current time.
     pub(crate) fn new_command(&self, connection: u64, sequence: u64, action: Action) -> Command {
         self.author.command(connection, sequence, action)
     }
 
-    /// Queues an encoded, admitted command for the log, and keeps the ticket until the command is applied or given up. A command
+    /// Queues an encoded, admitted command for the log, and keeps `held` until the command is applied or given up. A command
     /// with a `caller` is not sent, or sent again, once that is dropped.
     pub(crate) fn propose_with(
         &self,
@@ -124,11 +106,11 @@ impl Consensus {
         connection: u64,
         sequence: u64,
         command: Bytes,
-        ticket: Option<Ticket>,
+        held: Held,
     ) {
         self.metrics.proposals.fetch_add(1, Relaxed);
         self.proposals
-            .push_for(caller, connection, sequence, command, ticket);
+            .push_for(caller, connection, sequence, command, held);
     }
 
     /// Proposes a decision that this server made as the leader of `term`. It gets into the log in
@@ -220,7 +202,6 @@ impl Consensus {
 
     /// Stops proposing and applying. The log keeps what it has.
     pub async fn shutdown(&self) {
-        self.replica.stop_waiting_for_memory();
         self.tasks.end().await;
         if self.raft.shutdown().await.is_err() {
             tracing::warn!("the Raft engine did not shut down cleanly");

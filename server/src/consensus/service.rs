@@ -21,10 +21,9 @@ use crate::peers::{
     ExtraRequest, ExtraResponse, Forwarded, PeerRequest, PeerResponse, Service, ServiceError,
 };
 use crate::raft::forwarding::{self, OnRejection as _, Rejections};
-use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader, too_large};
+use crate::raft::inbound::{IncomingSnapshot, failed, hear_leader};
 use crate::raft::leadership::Leadership;
 use crate::raft::read_index::ReadIndex;
-use crate::raft::timings::SNAPSHOT_PAUSE;
 use crate::raft::translate;
 use crate::storage::log::EntryId;
 
@@ -48,10 +47,7 @@ impl Consensus {
     /// Returns as much of the leader's commit index as fits into memory: the Raft library queues something for each entry up to
     /// it, and stops storing entries when that queue is full. Later requests and heartbeats bring the rest.
     fn affordable_commit(&self, append: &Append) -> Option<LogPosition> {
-        // A stopped server keeps storing entries for the quorum.
-        let committed = append
-            .committed
-            .filter(|_| !self.replica.is_out_of_memory())?;
+        let committed = append.committed?;
         let bytes_max = self.replica.affordable.appended_bytes.load(Relaxed);
         if bytes_max >= AMPLE_BYTES {
             return Some(committed);
@@ -233,11 +229,6 @@ impl Service for Consensus {
             ));
         };
         self.leader_check.check_snapshot(leader, last)?;
-        // Each attempt would cost the leader the whole file.
-        if self.replica.is_out_of_memory() && self.offers.was_too_large(last.index) {
-            tokio::time::sleep(SNAPSHOT_PAUSE).await;
-            return Err(too_large());
-        }
         let ours = self.raft.view().vote;
         if ours > vote {
             let ballot = translate::ballot(&ours);
@@ -252,9 +243,6 @@ impl Service for Consensus {
         let receiver = self.snapshots.receive().map_err(failed)?;
         Ok(Ok(IncomingSnapshot {
             raft: self.raft.clone(),
-            log: Arc::clone(&self.log),
-            replica: Arc::clone(&self.replica),
-            offers: Arc::clone(&self.offers),
             compaction: Arc::clone(&self.membership.compaction),
             leader: vote,
             newest_term: self.newest_term.clone(),
@@ -330,6 +318,9 @@ impl Forwarded for ForwardedWrites {
         if std::mem::take(&mut self.is_new) {
             forwarding::until_writable(&self.consensus.raft, &self.consensus.election_pause).await;
         }
+        let bytes = commands.iter().map(|it| it.len() as u64).sum();
+        let pace = &self.consensus.replica.affordable.appending;
+        pace.wait(bytes).await;
         if self.consensus.raft.leadership() != (Leadership::Mine { term }) {
             // The connection can still serve a later term.
             self.rejections.on_rejection();

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::diagnosis::FAILED_TESTS_MIN;
 use super::large_packets::RETEST_AFTER;
-use super::vitals::{Link, MemoryReport, Reports, Vitals};
+use super::vitals::{Link, Reports, Vitals};
 use crate::config::placement::Placement;
 
 /// A report this old has missed two exchanges, and no longer describes its server.
@@ -50,14 +50,6 @@ impl Received {
     fn is_current(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.at) < REPORT_LIFETIME
     }
-}
-
-/// What a peer last reported about its memory.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PeerMemory {
-    pub(crate) report: MemoryReport,
-    /// False if the peer has been silent since.
-    pub(crate) is_recent: bool,
 }
 
 /// An index that a peer has applied, and that this server therefore has to reach.
@@ -128,17 +120,6 @@ impl Board {
     pub(crate) fn report(&self, server: u64, now: Instant) -> Option<Received> {
         let report = self.inner.lock().reports.get(&server).cloned();
         report.filter(|it| it.is_current(now))
-    }
-
-    /// Returns the last report about its memory of each peer that has responded since this server started.
-    pub(crate) fn memory_reports(&self, now: Instant) -> BTreeMap<u64, PeerMemory> {
-        let inner = self.inner.lock();
-        let memory = |it: &Received| PeerMemory {
-            report: it.vitals.memory.unwrap_or_default(),
-            is_recent: it.is_current(now),
-        };
-        let reports = inner.reports.iter();
-        reports.map(|(server, it)| (*server, memory(it))).collect()
     }
 
     pub(crate) fn set_delivery(

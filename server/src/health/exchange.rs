@@ -142,6 +142,13 @@ impl Health {
         let traffic = self.peers.traffic_with(server);
         traffic.sync_us.store(sync_us, Relaxed);
         features::on_status(self, server, &vitals);
+        let leads =
+            matches!(self.raft.leadership(), Leadership::Other { leader, .. } if leader == server);
+        self.membership.capacities.send_if_modified(|table| {
+            let before = table.clone();
+            table.on_status(server, vitals.capacity.as_ref(), vitals.is_settled, leads);
+            *table != before
+        });
         self.board.on_report(server, vitals, Instant::now());
     }
 
@@ -160,7 +167,8 @@ impl Health {
             is_full: !self.log.has_space(),
             is_draining: self.candidacy.is_draining(),
             abstains: !self.candidacy.stands(),
-            memory: Some(*self.memory.lock()),
+            memory: *self.memory.lock(),
+            capacity: Some(self.membership.capacities.borrow().report.clone()),
             time_ms: Some(self.clock.wall_ms()),
             ..Vitals::default()
         };

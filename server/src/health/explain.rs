@@ -50,9 +50,7 @@ pub(crate) async fn run(health: Arc<Health>, is_given_back: bool) {
 
 /// Whether clients are served, or another message says why not.
 fn serves(health: &Health) -> bool {
-    health.readiness.may_serve()
-        || health.readiness.out_of_service().is_some()
-        || health.replica.is_out_of_memory()
+    health.readiness.may_serve() || health.readiness.out_of_service().is_some()
 }
 
 /// Returns true if the reason to report is that most servers in the `server.N` lines are not members.

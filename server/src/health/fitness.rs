@@ -115,9 +115,7 @@ impl Reports {
             true => self.leader_priority(server),
             false => self.leader_priority(server).min(DEFAULT_LEADER_PRIORITY),
         };
-        let memory = self.vitals.get(&server).and_then(|it| it.memory);
         Rank {
-            has_memory: !memory.is_some_and(|it| it.is_short),
             is_willing: priority > 0,
             is_well_placed: self.is_well_placed(server) && !self.misses_writes(server),
             has_fast_disk: !self.has_slower_disk(server),
@@ -129,8 +127,6 @@ impl Reports {
 /// The fields are compared in order, so a voter that would serve badly comes after all others but those with priority 0.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// A voter that is about to stop applying, or has stopped, would pass leadership on again.
-    has_memory: bool,
     is_willing: bool,
     is_well_placed: bool,
     /// No writes commit while the successor syncs its last entries and its vote.

@@ -54,8 +54,8 @@ use crate::system::clock::Clock;
 pub struct Health {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) board: Board,
-    /// What this server reports about its memory.
-    pub(crate) memory: Mutex<vitals::MemoryReport>,
+    /// What this server reports to release 0.5, if it measures its memory.
+    pub(crate) memory: Mutex<Option<vitals::MemoryReport>>,
     features: features::Features,
     /// The peers whose clocks have been reported as wrong.
     wrong_clocks: Mutex<BTreeSet<u64>>,

@@ -187,7 +187,6 @@ impl Readiness {
         self.is_settled()
             && self.has_quorum()
             && !self.is_stalled()
-            && !self.reads.leader.replica.is_out_of_memory()
             && !self.membership.others_could_be_an_ensemble()
             && !self.membership.rollback.is_detected()
     }

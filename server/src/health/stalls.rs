@@ -111,9 +111,7 @@ impl Watcher<'_> {
 
     fn send_clients_away(&self, reason: &str) {
         let replica = &self.health.replica;
-        if !replica.is_out_of_memory() {
-            tracing::warn!("sending clients to other servers: {reason}");
-        }
+        tracing::warn!("sending clients to other servers: {reason}");
         replica.cut_sessions(false, Disconnect::NoQuorum);
     }
 

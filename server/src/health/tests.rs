@@ -437,16 +437,6 @@ fn a_leader_that_leaves_prefers_fit_successors_and_tries_a_tie_breaker_last() {
 }
 
 #[test]
-fn a_leader_that_leaves_tries_a_successor_that_is_short_of_memory_last() {
-    let mut reports = ensemble(&[1, 0, 5]);
-    reports.of(3).memory = Some(super::vitals::MemoryReport {
-        is_short: true,
-        ..Default::default()
-    });
-    assert!(reports.successor_rank(2) > reports.successor_rank(3));
-}
-
-#[test]
 fn a_leader_that_leaves_passes_over_a_successor_whose_links_drop_large_packets() {
     let mut reports = ensemble(&[1; 3]);
     reports.fail_tests(3, 1, FAILED_TESTS_MIN);
@@ -563,13 +553,18 @@ fn the_status_of_one_of_five_voters_fits_into_one_packet() {
         ..Link::default()
     };
     let record = (super::features::Versions::own(true), u64::MAX).into();
+    let capacity = (u64::MAX, crate::membership::capacity::Source::Setting).into();
     let status = Vitals {
         zone: Some("eu-central-1a".to_owned()),
         applied: u64::MAX,
         stored: u64::MAX,
         receiving_bytes: Some(1 << 20),
         links: (2..=5).map(|server| (server, link.clone())).collect(),
-        memory: Some(super::vitals::MemoryReport::default()),
+        memory: Some(super::vitals::MemoryReport { data_max: i64::MAX }),
+        capacity: Some(crate::membership::capacity::Report {
+            members: (1..=5).map(|server| (server, capacity)).collect(),
+            ..Default::default()
+        }),
         time_ms: Some(i64::MAX),
         versions: Some(super::features::Versions::own(true)),
         member_versions: (2..=5).map(|server| (server, record)).collect(),

@@ -1,4 +1,4 @@
-//! What each server reports about its disk, links, progress, memory, clock and features.
+//! What each server reports about its disk, links, progress, capacity, clock and features.
 //!
 //! The diagnosis and the choice of a preferred leader are pure functions of these reports. They use the same rules, so
 //! leadership never moves to a server that the diagnosis does not count.
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::features::{Records, Versions};
 use crate::config::placement::{DEFAULT_LEADER_PRIORITY, Placement};
+use crate::membership::capacity;
 use crate::peers::names::LookupFault;
 
 /// One server's report about itself. The field names are part of the peer protocol.
@@ -45,7 +46,10 @@ pub(crate) struct Vitals {
     /// Whether it stays out of elections, as after a hand-over because of a slow disk.
     pub(crate) abstains: bool,
     pub(crate) links: BTreeMap<u64, Link>,
+    #[serde(skip_deserializing)]
     pub(crate) memory: Option<MemoryReport>,
+    /// `None` from release 0.5.
+    pub(crate) capacity: Option<capacity::Report>,
     /// Its wall clock.
     pub(crate) time_ms: Option<i64>,
     /// The command format versions that it supports, and what it knows of the other members' versions.
@@ -75,6 +79,7 @@ impl Default for Vitals {
             abstains: false,
             links: BTreeMap::new(),
             memory: None,
+            capacity: None,
             time_ms: None,
             versions: None,
             member_versions: Records::new(),
@@ -91,43 +96,11 @@ impl Vitals {
     }
 }
 
-/// One server's report about its memory. The field names are part of the peer protocol.
-///
-/// It has sizes that the data may reach, and not the free memory, so it stays useful while further writes are applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+/// The size that the data may reach on this server. Only release 0.5 reads it, during a rolling upgrade: without it, that
+/// release would assume unlimited memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct MemoryReport {
     pub(crate) data_max: i64,
-    /// `data_max` after a defragmentation.
-    pub(crate) capacity_max: i64,
-    pub(crate) coordination_max: i64,
-    /// It is itself close to the point at which it would stop applying.
-    pub(crate) is_short: bool,
-    pub(crate) has_stopped: bool,
-    /// The size of the data at the time of the measurement.
-    pub(crate) data_size: i64,
-    /// While it writes a snapshot: the bytes that may still change meanwhile.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) changes: Option<i64>,
-    /// While it has stopped: the size of the data in a snapshot with which it could resume.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) loadable_max: Option<i64>,
-}
-
-/// The report of a server whose memory is not measured.
-impl Default for MemoryReport {
-    fn default() -> Self {
-        Self {
-            data_max: i64::MAX,
-            capacity_max: i64::MAX,
-            coordination_max: i64::MAX,
-            is_short: false,
-            has_stopped: false,
-            data_size: i64::MAX,
-            changes: None,
-            loadable_max: None,
-        }
-    }
 }
 
 /// One server's view of its link to a peer.

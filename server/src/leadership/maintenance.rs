@@ -54,9 +54,6 @@ impl LeadershipManager {
         }
         let is_full = !self.log.has_space();
         self.candidacy.abstain(Abstention::FullDisk, is_full);
-        let is_out_of_memory = self.health.replica.is_out_of_memory();
-        self.candidacy
-            .abstain(Abstention::OutOfMemory, is_out_of_memory);
         since.handed_over_full.take_if(|_| !is_full);
         self.stand_again(since);
         if !self.raft.leads() {
@@ -70,10 +67,7 @@ impl LeadershipManager {
         }
         self.watch_disk(since).await;
         let now = self.raft.view();
-        if is_out_of_memory
-            || digests::is_outvoted(&self.health)
-            || (now.is_in_force() && !now.has_vote(self.server))
-        {
+        if digests::is_outvoted(&self.health) || (now.is_in_force() && !now.has_vote(self.server)) {
             self.transfer_leadership(TRANSFER_PATIENCE).await;
         }
     }

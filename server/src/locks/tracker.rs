@@ -141,15 +141,6 @@ impl Locks {
         self.apply(self.tracker(), [Step::too_large()]);
     }
 
-    /// Estimates the memory of the index.
-    pub(crate) fn memory_bytes(&self) -> u64 {
-        const TRACKED_BYTES: u64 = 700;
-        /// Mostly the first node of its map of contenders.
-        const QUEUE_BYTES: u64 = 650;
-        let tracker = self.tracker();
-        tracker.by_path.len() as u64 * TRACKED_BYTES + tracker.locks.len() as u64 * QUEUE_BYTES
-    }
-
     pub(crate) fn contender_count(&self) -> usize {
         self.tracker().by_path.len()
     }

@@ -14,6 +14,7 @@ use quorate_protocol::{Id, Perms, Zxid};
 use quorate_state::{State, permits};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::capacity::Objection;
 use super::plan::{Plan, ReconfigError, ReconfigRequest, plan};
 use super::reconciler::{Goal, Progress};
 use super::rules::reconcile::{Age, Desired, Obstacle};
@@ -232,6 +233,18 @@ impl Cluster {
             running: self.await_learners(plan, learners_until).await,
         };
         loop {
+            let is_new = |id: &&u64| {
+                self.raft
+                    .view()
+                    .members()
+                    .get_node(id)
+                    .is_some_and(|it| it.stage == Stage::Joining)
+            };
+            for server in plan.voters.iter().filter(is_new) {
+                if let Some(Objection::TooSmall(reason)) = self.objection(*server) {
+                    return Err(ReconfigError::BadArguments(reason.to_string()));
+                }
+            }
             goal.desired.waits_for_learners = Instant::now() < learners_until;
             match self.step(Some(&goal), Age::New).await? {
                 Progress::Applied | Progress::Done => return Ok(()),

@@ -5,6 +5,7 @@
 
 pub(crate) mod applied;
 pub mod bootstrap;
+pub(crate) mod capacity;
 pub(crate) mod change;
 pub(crate) mod client_reconfig;
 mod from_server_lines;
@@ -129,6 +130,7 @@ pub struct Cluster {
     /// The last zxid that was applied before this server began to serve.
     pub(crate) started_at: Zxid,
     pub(crate) settled: watch::Receiver<bool>,
+    pub(crate) capacities: watch::Sender<capacity::Table>,
     rules: MemberRules,
     /// The current `server.N` lines; those in `rules` are from startup.
     pub(crate) lines: watch::Sender<ServerLines>,
@@ -184,6 +186,7 @@ impl Cluster {
             compaction: Arc::clone(&shared.progress),
             started_at: parts.adapter.replica.last_zxid(),
             settled,
+            capacities: watch::Sender::new(capacity::Table::new(parts.adapter.server)),
             lines: watch::Sender::new(rules.lines.clone()),
             rules,
             began_at_its_address: OnceLock::new(),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_state::Action;
 use tokio::time::{Instant, sleep};
 
+use super::capacity::Objection;
 use super::from_server_lines::Survey;
 use super::plan::ReconfigError;
 use super::rules::reconcile::{
@@ -227,7 +228,7 @@ impl Cluster {
                 heard: heard.filter(|_| is_heard),
                 newcomer: self.roster.newcomer(server),
                 is_running: running.is_some_and(|running| running.contains(&server)),
-                is_caught_up: logs.caught_up(server),
+                is_caught_up: logs.caught_up(server) && self.objection(server).is_none(),
                 is_informed: logs.matched(server) >= informing,
             };
             (server, peer)
@@ -267,9 +268,18 @@ impl Cluster {
             .map_err(|_| ReconfigError::NotLeader)
     }
 
+    /// Returns why a learner's capacity does not allow it a vote.
+    pub(super) fn objection(&self, server: u64) -> Option<Objection> {
+        let (voters, stored) = (self.raft.view().voters(), self.replica.stored_bytes());
+        self.capacities.borrow().objection(server, &voters, stored)
+    }
+
     pub(super) fn describe(&self, obstacle: Obstacle) -> String {
         match obstacle {
             Obstacle::Learner(server) => {
+                if let Some(Objection::TooSmall(reason)) = self.objection(server) {
+                    return reason.to_string();
+                }
                 let is_heard = self
                     .contact
                     .hears(server, &self.raft.view(), Instant::now());

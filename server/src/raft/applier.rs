@@ -20,7 +20,6 @@ use quorate_state::{Action, Command, CommandDecoder, Configuration, Origin, Stat
 use super::ADVICE;
 use super::compaction::Progress;
 use super::log_store::streaming::{Refill, is_placeholder};
-use super::offers::Offers;
 use super::proposals::Proposals;
 use super::snapshot_io::Source;
 use super::start::Resources;
@@ -34,6 +33,7 @@ use crate::replica::outbox::Disconnect;
 use crate::replica::{CommittedEntry, Outcome, Replica};
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
+use crate::system::memory::DoesNotFit;
 
 /// Entries applied under one lock, about half a millisecond of work.
 const CHUNK_ENTRIES: usize = 256;
@@ -61,7 +61,6 @@ pub(crate) struct Shared {
     observer: Arc<dyn Observer>,
     pub(crate) proposals: Arc<Proposals>,
     pub(crate) progress: Arc<Progress>,
-    pub(crate) offers: Arc<Offers>,
     pub(crate) zxids: Arc<zxids::Zxids>,
 }
 
@@ -76,15 +75,6 @@ pub(crate) struct Applier {
     decoder: CommandDecoder,
     pub(super) last_applied: Option<LogId>,
     membership: StoredMembership,
-    skip: Option<Skip>,
-}
-
-/// The entries that an [offered](super::offers) snapshot has covered, until the library has delivered the last of them.
-#[derive(Clone, Copy, Debug)]
-struct Skip {
-    /// A lower bound on the last index that the library considers applied.
-    from: u64,
-    last: LogId,
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {
@@ -102,7 +92,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let (mut chunk, mut refill) = (Chunk::default(), Refill::default());
         while let Some(next) = entries.next().await {
             let (mut entry, responder) = next?;
-            if is_placeholder(&entry) && !self.has_skipped(entry.log_id) {
+            if is_placeholder(&entry) {
                 let last = entry.log_id;
                 for index in self.last_applied.map_or(0, |it| it.index + 1)..last.index {
                     let earlier = refill.read(&self.log, index, last).await?;
@@ -116,8 +106,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> NewestSnapshot {
-        let index = self.skip.map_or(self.applied_index(), |it| it.from);
-        NewestSnapshot(self.snapshots.clone(), index)
+        NewestSnapshot(self.snapshots.clone(), self.applied_index())
     }
 
     async fn install_snapshot(
@@ -220,7 +209,6 @@ impl Applier {
                 observer,
                 proposals: Arc::new(Proposals::new(Arc::clone(parts.proposal_budget))),
                 progress: Arc::new(progress),
-                offers: Arc::default(),
                 zxids: Arc::new(zxids::Zxids::new(parts.replica.inspect(base))),
             },
             replica: Arc::clone(parts.replica),
@@ -231,7 +219,6 @@ impl Applier {
             decoder: CommandDecoder::default(),
             last_applied: parts.last_applied,
             membership: parts.membership.clone(),
-            skip: None,
         }
     }
 
@@ -242,19 +229,6 @@ impl Applier {
         entry: Entry,
         responder: Option<ApplyResponder<TypeConfig>>,
     ) -> io::Result<()> {
-        // Only between chunks are the state and `last_applied` consistent.
-        if chunk.entries.is_empty() && !self.has_skipped(entry.log_id) {
-            self.replica.await_measurement().await;
-            while self.replica.is_out_of_memory() && !self.has_skipped(entry.log_id) {
-                let replica = Arc::clone(&self.replica);
-                Box::pin(self.take_offers_until(replica.until_it_may_apply())).await?;
-            }
-        }
-        if self.skips(Some(entry.log_id))? {
-            self.log.note_applied(entry.log_id.index + 1);
-            responder.into_iter().for_each(|it| it.send(()));
-            return Ok(());
-        }
         let entry = Decoded::of(entry, &mut self.decoder)?;
         self.check_follows(entry.log_id, 1..=1)?;
         chunk.responders.extend(responder);
@@ -270,30 +244,6 @@ impl Applier {
         self.last_applied.map_or(0, |last| last.index)
     }
 
-    /// Returns true while the state is ahead of the library, and equals a snapshot on this disk.
-    pub(super) fn is_ahead(&self) -> bool {
-        self.skip.is_some()
-    }
-
-    fn has_skipped(&self, entry: LogId) -> bool {
-        self.skip.is_some_and(|it| entry.index <= it.last.index)
-    }
-
-    /// Records that the library has reached `entry`, and returns true if the state already includes
-    /// it.
-    fn skips(&mut self, entry: Option<LogId>) -> io::Result<bool> {
-        let (Some(entry), Some(Skip { last, .. })) = (entry, self.skip) else {
-            return Ok(false);
-        };
-        if entry.index == last.index && entry != last {
-            return Err(io::Error::other(format!(
-                "the committed entry {entry} contradicts the leader's snapshot up to {last}: {ADVICE}"
-            )));
-        }
-        self.skip.take_if(|_| entry.index >= last.index);
-        Ok(entry.index <= last.index)
-    }
-
     /// A backstop: the state only moves forward, by a number of entries in `distance`, and never to an older term.
     fn check_follows(&self, next: LogId, distance: RangeInclusive<u64>) -> Result<(), io::Error> {
         let Some(last) = self.last_applied else {
@@ -306,11 +256,6 @@ impl Applier {
                 "entry {next} would be applied after entry {last}: {ADVICE}"
             ))),
         }
-    }
-
-    /// Returns true if the last applied membership has several voters.
-    pub(super) fn has_peers(&self) -> bool {
-        self.membership.membership().voter_ids().count() > 1
     }
 
     /// Returns the current state as the source for a snapshot.
@@ -371,8 +316,8 @@ impl Applier {
         if chunk.entries.is_empty() {
             return Ok(());
         }
-        // Small znodes and keys take several times the size of their commands.
-        self.replica.charge_applied(4 * chunk.bytes);
+        let afforded = self.replica.affordable.before_applying(chunk.bytes).await;
+        afforded.map_err(|reason| io::Error::other(format!("{reason}: {}", DoesNotFit::ADVICE)))?;
         self.replica.pause().over().await;
         if !self.replica.takes_long(&chunk.entries, chunk.bytes) {
             self.apply_here(chunk);

@@ -13,7 +13,6 @@ pub(crate) enum Abstention {
     FullDisk,
     /// It has stepped down because its entries did not reach its followers.
     Undelivered,
-    OutOfMemory,
     Differs,
     /// Its clients and its leadership go to others.
     Draining,

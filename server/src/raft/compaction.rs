@@ -185,11 +185,7 @@ impl Compaction {
             }
             let result = match due {
                 None => continue,
-                Some(Kind::Extra) => {
-                    let result = self.take_extra(&mut extra).await;
-                    self.progress.on_extra_ended();
-                    result
-                }
+                Some(Kind::Extra) => self.take_extra(&mut extra).await,
                 Some(Kind::Routine) => {
                     self.progress.restart();
                     deadline = self.schedule(&mut random);
@@ -213,6 +209,14 @@ impl Compaction {
                     }
                     self.progress.request();
                 }
+                Err(CompactError::Write(error @ WriteError::Abandoned)) => {
+                    tracing::warn!(
+                        "{error}; retrying: if this repeats, add memory or use a faster disk"
+                    );
+                    stop.run_until_cancelled(tokio::time::sleep(NO_SPACE_PAUSE))
+                        .await;
+                    self.progress.request();
+                }
                 Err(CompactError::Library(_) | CompactError::Stopping) => return,
                 Err(error) => {
                     self.failed.send_replace(Some(error.to_string()));
@@ -229,7 +233,6 @@ impl Compaction {
                      from this data");
             }
         } else if self.progress.has_shrunk()
-            && !self.replica.is_out_of_memory()
             && let Err(error) = self.take_extra(extra).await
         {
             tracing::warn!(%error, "cannot take a final snapshot: the next start needs the memory of the deleted data");
@@ -249,7 +252,7 @@ impl Compaction {
             // one.
             Ok(Some(covered)) if Some(covered.index) > newest => *extra = Some(covered.index),
             Ok(_) => {}
-            Err(CompactError::Write(error @ WriteError::Later(_))) => {
+            Err(CompactError::Write(error @ (WriteError::Later(_) | WriteError::Abandoned))) => {
                 tracing::warn!(%error, "a restart needs the memory of the deleted data until the next snapshot");
             }
             Err(error) => return Err(error),
@@ -266,7 +269,7 @@ impl Compaction {
         let (source, writing) = self
             .raft
             .with_state_machine(|applier: &mut Applier| {
-                let source = (!applier.is_ahead()).then(|| applier.snapshot_source());
+                let source = applier.snapshot_source();
                 applier.shared.progress.forget_peak();
                 // Do not subscribe earlier: the applier may be waiting for this receiver to be
                 // dropped.
@@ -274,12 +277,11 @@ impl Compaction {
                 Box::pin(async move { (source, writing) })
             })
             .await?;
-        let Some(source) = source else {
-            return Ok(None);
-        };
         let covered = source.last_applied;
         let started = Instant::now();
-        snapshot_io::write(source, self.snapshots.clone())
+        let replica = Arc::clone(&self.replica);
+        let is_abandoned = move || replica.affordable.abandons_snapshot.load(Relaxed);
+        snapshot_io::write_unless(source, self.snapshots.clone(), is_abandoned)
             .await
             .inspect_err(|_| {
                 self.metrics.snapshot_errors.fetch_add(1, Relaxed);

@@ -23,6 +23,7 @@ use super::timings::RESPONSE_TIMEOUT;
 use super::types::{Proposal, TypeConfig};
 use super::undelivered::BrokenStreams;
 use crate::peers::{ForwardStream, PeerError, Peers};
+use crate::replica::Replica;
 
 /// The pause before another stream to the same leader. A new leader rejects writes until its majority has answered, which takes
 /// about a round trip.
@@ -140,6 +141,7 @@ pub(crate) struct Forwarder {
     pub(crate) raft: Raft,
     pub(crate) author: Author,
     pub(crate) proposals: Arc<Proposals>,
+    pub(crate) replica: Arc<Replica>,
     pub(crate) peers: Peers,
     pub(crate) election_pause: Arc<ElectionPause>,
     pub(crate) broken_streams: Arc<BrokenStreams>,
@@ -320,6 +322,10 @@ impl Forwarder {
                     // command forever.
                     for command in &mut batch {
                         *command = screened(&*self.gate, std::mem::take(command)).await;
+                    }
+                    if matches!(route, Route::Local { .. }) {
+                        let bytes = batch.iter().map(|it| it.len() as u64).sum();
+                        self.replica.affordable.appending.wait(bytes).await;
                     }
                     *sent_term = term.max(*sent_term);
                     if let Err(end) = route.send(&self.raft, batch).await {

@@ -8,18 +8,15 @@ use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
 
-use super::applier::Applier;
 use super::compaction::Progress;
 use super::handle::Raft;
 use super::log_store::to_entry_id;
-use super::offers::Offers;
 use super::replication::NewestTerm;
 use super::timings::SNAPSHOT_PAUSE;
 use super::types::{TypeConfig, Vote};
 use super::{snapshot_io, translate};
 use crate::peers::wire::{LogPosition, SnapshotTaken};
 use crate::peers::{Incoming, ServiceError};
-use crate::replica::Replica;
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotReceiver;
@@ -65,9 +62,6 @@ pub(crate) async fn hear_leader(
 /// A snapshot file that is being received.
 pub struct IncomingSnapshot {
     pub(crate) raft: Raft,
-    pub(crate) log: Arc<Log>,
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) offers: Arc<Offers>,
     pub(crate) compaction: Arc<Progress>,
     pub(crate) leader: Vote,
     pub(crate) newest_term: NewestTerm,
@@ -75,11 +69,6 @@ pub struct IncomingSnapshot {
     pub(crate) receiver: SnapshotReceiver,
     /// Only one at a time.
     pub(crate) permit: OwnedSemaphorePermit,
-}
-
-/// The response to a snapshot that this server cannot load.
-pub(crate) fn too_large() -> ServiceError {
-    failed("the snapshot does not fit into this server's memory limit")
 }
 
 /// Makes room for the next attempt if the disk is full, and releases the permit after a pause.
@@ -132,9 +121,6 @@ impl Incoming for IncomingSnapshot {
     async fn finish(self) -> Result<SnapshotTaken, ServiceError> {
         let Self {
             raft,
-            log,
-            replica,
-            offers,
             compaction,
             leader,
             last,
@@ -157,33 +143,8 @@ impl Incoming for IncomingSnapshot {
             ));
         }
         tracing::info!(index = last.index, "a snapshot has come from the leader");
-        if replica.is_out_of_memory() {
-            let fits = offers.add(snapshot.clone());
-            // An applier that waits for memory takes the offer automatically, and an idle one needs this request.
-            let take = raft.external_state_machine_request(|applier: &mut Applier| {
-                Box::pin(async {
-                    if let Err(error) = applier.take_offer().await {
-                        tracing::error!(%error, "cannot use a snapshot from the leader");
-                    }
-                })
-            });
-            take.await.map_err(failed)?;
-            if !fits.await.map_err(failed)? {
-                return Err(too_large());
-            }
-            if log.is_durable(to_entry_id(translate::log_id(last))) {
-                let ballot = translate::ballot(&raft.view().vote);
-                return Ok(SnapshotTaken { ballot });
-            }
-        }
-        offers.on_passed_to_library(last.index);
-        let had_stopped = replica.is_out_of_memory();
-        let response = tokio::select! {
-            biased;
-            response = raft.install_full_snapshot(leader, snapshot) => response.map_err(failed)?,
-            // The library keeps this snapshot in its queue. The leader must be able to offer another one meanwhile.
-            () = replica.until_out_of_memory(), if !had_stopped => return Err(too_large()),
-        };
+        let response = raft.install_full_snapshot(leader, snapshot).await;
+        let response = response.map_err(failed)?;
         Ok(SnapshotTaken {
             ballot: translate::ballot(&response.vote),
         })

@@ -1,17 +1,16 @@
 //! Keeps loading a snapshot and replaying the log within the memory limit.
 //!
 //! Both run before a server measures its memory, or while it cannot. If the data does not fit, they fail with an error that
-//! names the limit, shortly before the kernel would kill the process without one. A server that has peers ends its replay
-//! early instead, so that it can still vote.
+//! names the limit, shortly before the kernel would kill the process without one.
 
 use std::io::{self, Read};
 use std::time::Duration;
 
 use crate::replica::defragmentation::Defragmenter;
 use crate::replica::{CONTENDER_BYTES, Replica};
-use crate::system::memory::{LIMIT_INTERVAL, Meter, reserve_bytes};
+use crate::storage::snapshots::SnapshotReader;
+use crate::system::memory::{DoesNotFit, Meter, reserve_bytes};
 
-pub(super) const ADVICE: &str = "raise the memory limit; the files are intact";
 /// What a replay allocates between two checks, and the kernel's own memory for the process.
 const MARGIN_BYTES_MIN: u64 = 6 << 20;
 /// A snapshot's contents take up to four times their size.
@@ -19,34 +18,14 @@ const CHECK_EVERY_BYTES: usize = 512 << 10;
 /// Only one thread releases free pages at a time, so a measurement beyond the limit is repeated after this pause.
 const REMEASURE_PAUSE: Duration = Duration::from_millis(250);
 
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the data does not fit into the memory limit of {} MiB", .0 >> 20)]
-pub(super) struct DoesNotFit(u64);
-
-impl DoesNotFit {
-    /// Returns true if the limit has been raised since.
-    pub(super) fn is_outdated(self) -> bool {
-        Meter::read().is_some_and(|it| it.cgroup().soft > self.0)
-    }
-
-    /// Resolves when the limit has been raised, or after `pause`.
-    pub(super) async fn until_worth_retrying(self, pause: Duration) {
-        let raised = async {
-            while !self.is_outdated() {
-                tokio::time::sleep(LIMIT_INTERVAL).await;
-            }
-        };
-        tokio::time::timeout(pause, raised).await.ok();
-    }
-}
-
-/// What a server does about data that does not fit.
+/// How much memory a load leaves free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
-    /// The server exits. So it goes nearly up to the limit at which the kernel would kill it, and ignores `memory.high`.
-    Exits,
-    /// The server stops applying. It needs half of its reserve to store entries and answer requests meanwhile.
-    Stops,
+pub(super) enum Margin {
+    /// The server exits if the load fails. So it goes nearly up to the limit at which the kernel would kill it, and ignores
+    /// `memory.high`.
+    Minimal,
+    /// The server keeps serving its old state meanwhile, which needs half of its reserve.
+    Serving,
 }
 
 #[derive(Clone, Debug)]
@@ -59,28 +38,31 @@ impl LoadingLimit {
 
     /// Returns the memory in use, and the limit.
     fn measure(&self) -> Option<(u64, u64)> {
-        let meter = self.0.as_ref()?;
-        Some((meter.used_bytes()?, meter.cgroup().soft))
+        self.0.as_ref()?.measure()
     }
 
-    /// The margin never exceeds half of the reserve, which a running server keeps free, so it prevents no restart within the
-    /// same limit.
-    fn check(&self, failure: Failure) -> Result<(), DoesNotFit> {
-        let Some(meter) = &self.0 else {
-            return Ok(());
-        };
-        let limit = match failure {
-            Failure::Exits => meter.cgroup().hard,
-            Failure::Stops => meter.cgroup().soft,
+    /// Returns the memory in use and the limit, if less than the margin is free. The margin never exceeds half of the reserve,
+    /// which a running server keeps free, so it prevents no restart within the same limit.
+    fn excess(&self, margin: Margin) -> Option<(u64, u64)> {
+        let meter = self.0.as_ref()?;
+        let (used, soft) = meter.measure()?;
+        let limit = match margin {
+            Margin::Minimal => meter.available_of(meter.cgroup().hard, used),
+            Margin::Serving => soft,
         };
         let half = reserve_bytes(limit) / 2;
-        let margin = match failure {
-            Failure::Exits => (half / 4).max(MARGIN_BYTES_MIN).min(half),
-            Failure::Stops => half,
+        let margin = match margin {
+            Margin::Minimal => (half / 4).max(MARGIN_BYTES_MIN).min(half),
+            Margin::Serving => half,
         };
-        match meter.used_bytes() {
-            Some(used) if used > limit - margin => Err(DoesNotFit(limit)),
-            _ => Ok(()),
+        (used > limit - margin).then_some((used, limit))
+    }
+
+    /// Limits what the server takes from its leader between the end of its replay and its first regular measurement.
+    pub(super) fn limit_catching_up(&self, replica: &Replica) {
+        if let Some((used, limit)) = self.measure() {
+            let spare = (limit - reserve_bytes(limit) / 2).saturating_sub(used);
+            replica.affordable.set_spare_bytes(spare.cast_signed());
         }
     }
 
@@ -108,7 +90,6 @@ impl LoadingLimit {
         &self,
         replica: &Replica,
         defragmenter: &mut Defragmenter,
-        failure: Failure,
     ) -> Result<(), DoesNotFit> {
         let Some((used, limit)) = self.measure() else {
             return Ok(());
@@ -120,13 +101,15 @@ impl LoadingLimit {
         defragmenter
             .run_if_due(replica, (used, limit), is_urgent)
             .await;
-        if self.check(failure).is_ok() {
+        if self.excess(Margin::Minimal).is_none() {
             return Ok(());
         }
         defragmenter.rest().await;
         defragmenter.run_if_due(replica, (used, limit), true).await;
         tokio::time::sleep(REMEASURE_PAUSE).await;
-        self.check(failure)
+        let stored = replica.stored_bytes();
+        let excess = self.excess(Margin::Minimal);
+        excess.map_or(Ok(()), |(_, limit)| Err(DoesNotFit::Log { stored, limit }))
     }
 }
 
@@ -136,34 +119,39 @@ fn indexing_bytes_max(limit: u64) -> u64 {
 }
 
 /// Fails when the process is about to reach its memory limit.
-pub(super) struct LimitedReader<R> {
-    reader: R,
+pub(super) struct LimitedReader {
+    reader: SnapshotReader,
     limit: LoadingLimit,
-    on_failure: Failure,
+    margin: Margin,
     unchecked_bytes: usize,
     pub(super) failure: Option<DoesNotFit>,
 }
 
-impl<R> LimitedReader<R> {
-    pub(super) fn new(reader: R, on_failure: Failure) -> Self {
+impl LimitedReader {
+    pub(super) fn new(reader: SnapshotReader, margin: Margin) -> Self {
         Self {
             reader,
             limit: LoadingLimit::read(),
-            on_failure,
+            margin,
             unchecked_bytes: 0,
             failure: None,
         }
     }
 }
 
-impl<R: Read> Read for LimitedReader<R> {
+impl Read for LimitedReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.unchecked_bytes >= CHECK_EVERY_BYTES {
-            let checked = self.limit.check(self.on_failure).or_else(|_| {
+            let excess = self.limit.excess(self.margin).and_then(|_| {
                 std::thread::sleep(REMEASURE_PAUSE);
-                self.limit.check(self.on_failure)
+                self.limit.excess(self.margin)
             });
-            (self.unchecked_bytes, self.failure) = (0, checked.err());
+            let (read, length) = self.reader.progress();
+            self.unchecked_bytes = 0;
+            self.failure = excess.map(|(used, limit)| DoesNotFit::Snapshot {
+                needed: (used.saturating_mul(length >> 10) / (read >> 10).max(1)).max(used),
+                limit,
+            });
         }
         if let Some(failure) = self.failure {
             return Err(io::Error::other(failure));

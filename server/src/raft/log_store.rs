@@ -45,8 +45,6 @@ pub struct LogStore {
     log: Arc<Log>,
     /// This clone's read position, if it replicates to a follower.
     reader: Option<Reader>,
-    /// The commit position reported to the library, if it is earlier than the one in the log.
-    shown_commit: Option<Option<LogId>>,
     /// See [`LogStore::set_omits_commands`].
     omits_commands: Arc<AtomicBool>,
     /// See [`LogStore::use_placeholders`].
@@ -68,7 +66,6 @@ impl LogStore {
         LogStore {
             log,
             reader: None,
-            shown_commit: None,
             omits_commands: Arc::default(),
             uses_placeholders: false,
         }
@@ -77,11 +74,6 @@ impl LogStore {
     /// Makes a long `entries_stream` end in placeholders, which the applier replaces: see [`streaming`].
     pub(super) fn use_placeholders(&mut self) {
         self.uses_placeholders = true;
-    }
-
-    /// Makes the library start with `last` as the last committed entry. It learns of later ones from the leader.
-    pub(super) fn hide_commits_after(&mut self, last: Option<LogId>) {
-        self.shown_commit = Some(last);
     }
 
     /// Makes `try_get_log_entries` of all clones return commands as blank entries. At startup, the library searches the
@@ -156,16 +148,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let committed = committed.map(to_entry_id);
-        if self.shown_commit.is_some() && committed <= self.log.state().committed {
-            return Ok(());
-        }
-        Ok(self.log.save_committed(committed)?)
+        Ok(self.log.save_committed(committed.map(to_entry_id))?)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        let stored = self.log.state().committed.map(to_log_id);
-        Ok(self.shown_commit.unwrap_or(stored))
+        Ok(self.log.state().committed.map(to_log_id))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed) -> Result<(), io::Error>

@@ -22,7 +22,6 @@ mod log_search;
 pub(crate) mod log_store;
 pub(crate) mod member_change;
 pub mod network;
-pub(crate) mod offers;
 pub(crate) mod proposals;
 pub(crate) mod quorum_contact;
 pub(crate) mod quorum_loss;

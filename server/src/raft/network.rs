@@ -104,20 +104,6 @@ impl Network {
         }
     }
 
-    /// Sends a snapshot that the library has not requested.
-    pub(crate) async fn send(
-        &self,
-        server: u64,
-        leader: &Vote,
-        snapshot: Snapshot,
-    ) -> io::Result<()> {
-        let client = self.client(server, Lane::Snapshot);
-        let sent = client.send_snapshot(leader, snapshot).await;
-        sent.map_err(io::Error::other)?;
-        self.metrics.snapshots_sent.fetch_add(1, Relaxed);
-        Ok(())
-    }
-
     fn client(&self, server: u64, lane: Lane) -> PeerClient {
         PeerClient {
             peers: self.peers.clone(),

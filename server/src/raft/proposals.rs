@@ -29,8 +29,8 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_state::Origin;
-use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::replica::budget::ProposalBudget;
 use crate::traffic::fairness::Ticket;
@@ -70,8 +70,16 @@ struct Pending {
     command: Bytes,
     /// Set for a write that must not be sent after its caller stops waiting.
     caller: Option<Weak<()>>,
+    held: Held,
+}
+
+/// What a write holds until it is applied or given up.
+#[derive(Debug, Default)]
+pub(crate) struct Held {
     /// The connection's share of the write path.
-    ticket: Option<Ticket>,
+    pub(crate) ticket: Option<Ticket>,
+    /// Its part of the window for writes that add data.
+    pub(crate) _window_share: Option<OwnedSemaphorePermit>,
 }
 
 /// The next step of the forwarding task.
@@ -97,7 +105,7 @@ impl Proposals {
     /// Queues an admitted command. Each connection must push its commands in sequence order.
     #[cfg(test)]
     pub(crate) fn push(&self, connection: u64, sequence: u64, command: Bytes) {
-        self.push_for(None, connection, sequence, command, None);
+        self.push_for(None, connection, sequence, command, Held::default());
     }
 
     /// Queues an admitted command that is dropped instead of sent once its `caller`, if any, is
@@ -108,7 +116,7 @@ impl Proposals {
         connection: u64,
         sequence: u64,
         command: Bytes,
-        ticket: Option<Ticket>,
+        held: Held,
     ) {
         let mut inner = self.inner.lock();
         inner.pending.push_back(Pending {
@@ -116,7 +124,7 @@ impl Proposals {
             sequence,
             command,
             caller,
-            ticket,
+            held,
         });
         // If earlier commands are still unsent, the task has already been notified.
         let is_first = inner.pending.len() == inner.sent + 1;
@@ -194,7 +202,7 @@ impl Proposals {
                 rest.find(|(_, it)| (it.connection, it.sequence) == wanted)
             {
                 from += skipped + 1;
-                if let Some(ticket) = &mut pending.ticket {
+                if let Some(ticket) = &mut pending.held.ticket {
                     ticket.on_committed();
                 }
             }
@@ -209,7 +217,9 @@ impl Proposals {
             .filter_map(|origin| inner.take(origin.connection.number, origin.sequence));
         let freed: Vec<Pending> = pending.collect();
         drop(inner);
-        let tickets = freed.iter().filter_map(|pending| pending.ticket.as_ref());
+        let tickets = freed
+            .iter()
+            .filter_map(|pending| pending.held.ticket.as_ref());
         tickets.for_each(Ticket::on_applied);
         self.release(freed);
     }
@@ -418,7 +428,7 @@ mod tests {
                 1,
                 sequence,
                 command(1, sequence),
-                None,
+                Held::default(),
             );
             caller
         });

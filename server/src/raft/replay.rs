@@ -12,10 +12,11 @@ use quorate_state::CommandDecoder;
 use tokio::task::JoinHandle;
 
 use super::applier::{Applier, Decoded};
-use super::loading_limit::{ADVICE, Failure, LoadingLimit};
+use super::loading_limit::LoadingLimit;
 use super::log_store::to_entry;
 use crate::replica::defragmentation::Defragmenter;
 use crate::storage::log::{Log, Selection};
+use crate::system::memory::DoesNotFit;
 use crate::system::tasks;
 
 /// Bytes of log to read per batch. Two decoded batches are in memory at a time.
@@ -47,28 +48,14 @@ pub(super) async fn apply_committed(log: &Arc<Log>, applier: &mut Applier) -> io
         };
         next = last.index() + 1;
         reading = read_from(next);
-        let failure = match applier.has_peers() {
-            true => Failure::Stops,
-            false => Failure::Exits,
-        };
-        match limit
-            .make_room(&applier.replica, &mut defragmenter, failure)
-            .await
-        {
-            Ok(()) => {}
-            Err(reason) if failure == Failure::Stops => {
-                tracing::error!("cannot replay the whole log ({reason}); {ADVICE}");
-                applier.replica.set_out_of_memory(true);
-                break;
-            }
-            Err(reason) => {
-                return Err(io::Error::other(format!(
-                    "cannot replay the log ({reason}); {ADVICE}"
-                )));
-            }
-        }
+        let room = limit.make_room(&applier.replica, &mut defragmenter).await;
+        room.map_err(|reason| {
+            let advice = DoesNotFit::ADVICE;
+            io::Error::other(format!("cannot replay the log ({reason}); {advice}"))
+        })?;
         applier.apply_old(entries);
     }
+    limit.limit_catching_up(&applier.replica);
     Ok(())
 }
 

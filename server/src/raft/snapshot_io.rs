@@ -3,17 +3,19 @@
 //! The I/O runs on blocking threads, and writes use a view that later entries do not change. A file
 //! holds the state and the MessagePack-encoded membership.
 
+use std::cell::Cell;
 use std::error::Error;
 use std::io;
 
 use quorate_state::{State, StateView};
 
-use super::loading_limit::{self, DoesNotFit, Failure, LimitedReader};
+use super::loading_limit::{LimitedReader, Margin};
 use super::log_store::{to_entry_id, to_log_id};
 use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership};
 use crate::storage::StorageError;
 use crate::storage::log::{EntryId, Log, LogState};
 use crate::storage::snapshots::{SnapshotFile, SnapshotInfo, SnapshotStore};
+use crate::system::memory::{DoesNotFit, release_free_pages};
 
 /// The state that a server starts from.
 pub struct Loaded {
@@ -37,39 +39,12 @@ pub fn load_newest(
     let Some(file) = open_newest(snapshots, purged)? else {
         return Ok(Loaded::empty());
     };
-    Loaded::read(&file)?.map_err(|reason| too_large(&file, reason))
-}
-
-/// Like [`load_newest`], but an ensemble member skips snapshots that do not fit into memory, as it
-/// skips damaged ones. It may have received the newest snapshot without loading it, and its leader
-/// may have a smaller one by now.
-pub(crate) fn load_newest_that_fits(
-    snapshots: &SnapshotStore,
-    purged: Option<EntryId>,
-) -> Result<Loaded, StorageError> {
-    let Some(newest) = open_newest(snapshots, purged)? else {
-        return Ok(Loaded::empty());
-    };
-    let error = match Loaded::read(&newest)? {
-        Ok(loaded) => return Ok(loaded),
-        Err(reason) => too_large(&newest, reason),
-    };
-    let index = |file: &SnapshotFile| file.info().last.map(|last| last.index);
-    if decode_membership(&newest)?.nodes().count() < 2 || index(&newest) <= Some(0) {
-        return Err(error);
-    }
-    tracing::warn!(%error, "looking for an older snapshot that fits");
-    let continued = purged.map(|id| id.index)..index(&newest);
-    for older in snapshots.list()?.into_iter().flatten() {
-        crate::system::memory::release_free_pages();
-        if continued.contains(&index(&older))
-            && snapshots.verify(&older).is_ok()
-            && let Ok(loaded) = Loaded::read(&older)?
-        {
-            return Ok(loaded);
-        }
-    }
-    purged.map_or(Ok(Loaded::empty()), |_| Err(error))
+    tracing::info!(path = %file.path().display(), "loading a snapshot");
+    Ok(Loaded {
+        state: read_state(&file)?,
+        last_applied: file.info().last.map(to_log_id),
+        membership: decode_membership(&file)?,
+    })
 }
 
 /// Returns `None` if the log is complete without a snapshot.
@@ -95,17 +70,6 @@ impl Loaded {
             last_applied: None,
             membership: StoredMembership::default(),
         }
-    }
-
-    fn read(file: &SnapshotFile) -> Result<Result<Self, DoesNotFit>, StorageError> {
-        tracing::info!(path = %file.path().display(), "loading a snapshot");
-        let state = read_within_limit(file, Failure::Exits)?;
-        let membership = decode_membership(file)?;
-        Ok(state.map(|state| Self {
-            state,
-            last_applied: file.info().last.map(to_log_id),
-            membership,
-        }))
     }
 }
 
@@ -161,42 +125,21 @@ pub async fn load(file: SnapshotData) -> Result<State, io::Error> {
         .and_then(|read| read.map_err(Into::into))
 }
 
-/// Frees `old`, and then loads the state of a snapshot. The caller holds the lock of `old`. If the snapshot does not fit, the
-/// old state is loaded again from `saved`.
+/// Frees `old`, and then loads the state of a snapshot. The caller holds the lock of `old`.
 ///
-/// Any other failure aborts the process: peers must never see an empty state, which they would
-/// mistake for that of an unused server. Startup reads the same file and reports the error
-/// normally.
-pub(super) fn load_instead_of(
-    old: &mut State,
-    file: &SnapshotFile,
-    saved: Option<&SnapshotFile>,
-) -> (State, Result<(), DoesNotFit>) {
+/// A failure ends the process: peers must never see an empty state, which they would mistake for
+/// that of an unused server. Startup reads the same file and reports the error again.
+pub(super) fn load_instead_of(old: &mut State, file: &SnapshotFile) -> State {
     tracing::warn!(
         "too little memory for two states: pausing to replace this server's state with the leader's snapshot"
     );
-    // If a backup shares the old state, dropping it would free no memory.
-    let kept = Some(std::mem::replace(old, State::new())).filter(State::is_shared);
-    let loaded =
-        read_within_limit(file, Failure::Stops).and_then(|loaded| match (loaded, kept, saved) {
-            (Ok(state), ..) => Ok((state, Ok(()))),
-            (Err(reason), Some(kept), _) => Ok((kept, Err(reason))),
-            // No memory limit applies, because this state fitted before.
-            (Err(reason), None, Some(saved)) => {
-                crate::system::memory::release_free_pages();
-                State::load(&mut saved.read()?)
-                    .map(|state| (state, Err(reason)))
-                    .map_err(|error| damaged(saved, &error))
-            }
-            (Err(reason), None, None) => Err(too_large(file, reason)),
-        });
-    loaded.unwrap_or_else(|error| {
+    *old = State::new();
+    release_free_pages();
+    read_state(file).unwrap_or_else(|error| {
         // Write directly to stderr, because log output is written by another thread.
-        let reason = format!(
-            "cannot load the leader's snapshot after freeing the old state; aborting: {error}\n"
-        );
+        let reason = format!("error: cannot install the leader's snapshot: {error}\n");
         io::Write::write_all(&mut io::stderr(), reason.as_bytes()).ok();
-        std::process::abort()
+        std::process::exit(1)
     })
 }
 
@@ -233,6 +176,8 @@ pub enum WriteError {
     /// The disk is full, or no file descriptor is free. A later attempt may succeed.
     #[error("cannot write a snapshot now: {0}")]
     Later(StorageError),
+    #[error("abandoned a snapshot, because the old values that it keeps no longer fit into memory")]
+    Abandoned,
     /// The disk can no longer be trusted.
     #[error("cannot write a snapshot: {0}")]
     Failed(String),
@@ -252,20 +197,50 @@ pub struct Source {
 ///
 /// [`WriteError`].
 pub async fn write(source: Source, snapshots: SnapshotStore) -> Result<(), WriteError> {
+    write_unless(source, snapshots, || false).await
+}
+
+/// Fails as soon as its function returns true.
+pub(crate) struct Abandonable<W, F>(pub(crate) W, pub(crate) F);
+
+impl<W: io::Write, F: Fn() -> bool> io::Write for Abandonable<W, F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.1() {
+            true => Err(io::Error::other(WriteError::Abandoned)),
+            false => self.0.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Like [`write()`], but gives up when `is_abandoned` returns true.
+pub(super) async fn write_unless(
+    source: Source,
+    snapshots: SnapshotStore,
+    is_abandoned: impl Fn() -> bool + Send + 'static,
+) -> Result<(), WriteError> {
     let write = move || -> Result<(), Box<dyn Error + Send + Sync>> {
         let info = SnapshotInfo {
             last: source.last_applied.map(to_entry_id),
             membership: rmp_serde::to_vec(&source.membership)?,
         };
-        let mut writer = snapshots.begin(info)?;
-        source
-            .view
-            .write(&mut writer)
-            .map_err(|error| match writer.failure() {
-                // The writer's own error distinguishes a full disk from a permanent failure.
-                Some(failure) => failure.clone().into(),
-                None => Box::<dyn Error + Send + Sync>::from(error),
-            })?;
+        let (mut writer, has_given_up) = (snapshots.begin(info)?, Cell::new(false));
+        let gives_up = || {
+            has_given_up.set(has_given_up.get() || is_abandoned());
+            has_given_up.get()
+        };
+        let written = source.view.write(&mut Abandonable(&mut writer, gives_up));
+        // Syncing and verifying the file takes long, and needs no old values.
+        drop(source);
+        written.map_err(|error| match writer.failure() {
+            // The writer's own error distinguishes a full disk from a permanent failure.
+            Some(failure) => failure.clone().into(),
+            None if has_given_up.get() => WriteError::Abandoned.into(),
+            None => Box::<dyn Error + Send + Sync>::from(error),
+        })?;
         writer.finish()?;
         Ok(())
     };
@@ -276,6 +251,7 @@ pub async fn write(source: Source, snapshots: SnapshotStore) -> Result<(), Write
         Some(error) if error.is_no_space() || error.is_out_of_descriptors() => {
             WriteError::Later(error.clone())
         }
+        _ if error.is::<WriteError>() => WriteError::Abandoned,
         _ => WriteError::Failed(error.to_string()),
     })
 }
@@ -292,23 +268,20 @@ pub(super) fn describe(file: SnapshotFile) -> Result<Snapshot, io::Error> {
 }
 
 pub(crate) fn read_state(file: &SnapshotFile) -> Result<State, StorageError> {
-    read_within_limit(file, Failure::Exits)?.map_err(|reason| too_large(file, reason))
+    read_within_limit(file, Margin::Minimal)?
+        .map_err(|reason| StorageError::refused("load", file.path(), &reason, DoesNotFit::ADVICE))
 }
 
 pub(super) fn read_within_limit(
     file: &SnapshotFile,
-    on_failure: Failure,
+    margin: Margin,
 ) -> Result<Result<State, DoesNotFit>, StorageError> {
-    let mut reader = LimitedReader::new(file.read()?, on_failure);
+    let mut reader = LimitedReader::new(file.read()?, margin);
     match (State::load(&mut reader), reader.failure) {
         (Ok(state), _) => Ok(Ok(state)),
         (Err(_), Some(reason)) => Ok(Err(reason)),
         (Err(error), None) => Err(damaged(file, &error)),
     }
-}
-
-fn too_large(file: &SnapshotFile, reason: DoesNotFit) -> StorageError {
-    StorageError::refused("load", file.path(), &reason, loading_limit::ADVICE)
 }
 
 pub(crate) fn decode_membership(file: &SnapshotFile) -> Result<StoredMembership, StorageError> {

@@ -47,13 +47,9 @@ pub(crate) async fn start_library(
     let config = settings(parts.heartbeat_ms).validate().map_err(reason)?;
     let mut log = parts.log.clone();
     log.use_placeholders();
-    if parts.replica.is_out_of_memory() {
-        // The library would not start before it has applied the rest.
-        log.hide_commits_after(applier.last_applied);
-    }
     let applied = applier.last_applied.map(|it| it.index);
     let committed = log.log().state().committed.map(|it| it.index);
-    log.set_omits_commands(parts.replica.is_out_of_memory() || applied >= committed);
+    log.set_omits_commands(applied >= committed);
     let started = openraft::Raft::new(parts.server, Arc::new(config), network, log, applier).await;
     parts.log.set_omits_commands(false);
     Ok(Raft::new(started.map_err(reason)?))

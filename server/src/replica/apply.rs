@@ -96,6 +96,7 @@ impl Replica {
             );
         }
         self.handshake_facts.update(&state);
+        self.publish_size(&state);
         self.kv.publish(&state);
         if self.deliver(&mut watches, EVENTS_AT_ONCE) {
             self.events_pending.notify_one();

@@ -62,7 +62,7 @@ pub(crate) struct Extensions {
     ensemble: u64,
     skips_acls: bool,
     /// How much data fits into memory, or `u64::MAX` if that is unknown.
-    data_capacity: AtomicU64,
+    free_bytes: AtomicU64,
     enforces_quotas: AtomicBool,
 }
 
@@ -81,7 +81,7 @@ impl Default for Extensions {
             has_advances: AtomicBool::new(false),
             ensemble: 0,
             skips_acls: false,
-            data_capacity: u64::MAX.into(),
+            free_bytes: u64::MAX.into(),
             enforces_quotas: AtomicBool::new(false),
         }
     }
@@ -112,8 +112,8 @@ impl Extensions {
         self.affordable_bytes.store(bytes, Relaxed);
     }
 
-    pub(crate) fn set_data_capacity(&self, bytes: Option<u64>) {
-        self.data_capacity.store(bytes.unwrap_or(u64::MAX), Relaxed);
+    pub(crate) fn set_free_bytes(&self, bytes: Option<u64>) {
+        self.free_bytes.store(bytes.unwrap_or(u64::MAX), Relaxed);
     }
 
     pub(crate) fn set_enforces_quotas(&self, enforces: bool) {
@@ -201,7 +201,7 @@ impl Extensions {
                 "skips_acls": self.skips_acls,
                 "advances": self.has_advances(),
                 "enforces_quotas": self.enforces_quotas.load(Relaxed),
-                "free_bytes": Some(self.data_capacity.load(Relaxed)).filter(|it| *it < u64::MAX),
+                "free_bytes": Some(self.free_bytes.load(Relaxed)).filter(|it| *it < u64::MAX),
             });
             return Some(facts.to_string().into());
         }

@@ -32,14 +32,14 @@ mod witness;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_protocol::{Acl, Id, Perms, SessionId, Zxid};
 use quorate_state::{Command, Configuration, Origin, State, StateView, WatchTable, permits};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, Semaphore};
 
 pub use self::witness::Witness;
 use crate::locks::Locks;
@@ -132,7 +132,7 @@ pub struct Replica {
     kv: Kv,
     /// The connection number that key-value commands carry during this run of the server.
     kv_connection: u64,
-    applying: watch::Sender<memory::Applying>,
+    stored_bytes: AtomicU64,
     pub(crate) affordable: memory::Affordable,
 }
 
@@ -163,7 +163,7 @@ impl Replica {
             handshake_facts: HandshakeFacts::of(&state),
             kv: Kv::new(&state, clock.monotonic_ms()),
             kv_connection: 0,
-            applying: watch::Sender::default(),
+            stored_bytes: state.footprint().total_bytes().into(),
             affordable: memory::Affordable::default(),
             locks,
             extensions: Extensions::default(),
@@ -250,6 +250,7 @@ impl Replica {
             self.checkpoints.lock().clear();
             *current = state;
             self.handshake_facts.update(&current);
+            self.publish_size(&current);
             current.keep_history(self.extensions.history_bytes);
             if let Some(witness) = &self.witness {
                 witness.on_replace(&current);

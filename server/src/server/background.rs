@@ -15,7 +15,7 @@ use crate::repair::backup::schedule::Schedule;
 use crate::security::authentication::kerberos::check_keytab;
 use crate::serving::node::Node;
 use crate::serving::{
-    drain, expiry, isolation, kv_maintenance, limits, memory, peer_traffic, room,
+    capacity, drain, expiry, isolation, kv_maintenance, limits, memory, peer_traffic, room,
 };
 use crate::storage::{DataDir, Joining};
 use crate::system::pause::Pause;
@@ -86,6 +86,8 @@ pub(super) fn spawn(
         data_dir.to_owned(),
     );
     tracker.spawn(stop.clone().run_until_cancelled_owned(features));
+    let capacity = capacity::monitor::run(Arc::clone(node), Arc::clone(disk), data_dir.to_owned());
+    tracker.spawn(stop.clone().run_until_cancelled_owned(capacity));
     if let Some(file) = &config.members_file {
         let cluster = Arc::clone(&node.membership);
         tracker.spawn(cluster.follow_file(file.clone(), stop.clone()));

@@ -38,6 +38,7 @@ use crate::replica::outbox::OutOfService;
 use crate::security::audit::{Outcome, Record};
 use crate::security::authentication::Authentication;
 use crate::security::tls::{HttpTls, ServerTls, TlsError};
+use crate::serving::capacity::CapacityGuard;
 use crate::serving::drain::Drain;
 use crate::serving::inside::Inside;
 use crate::serving::kv::KvShared;
@@ -243,6 +244,7 @@ impl Server {
             limits_zxid: Arc::default(),
             memory_budget,
             backstop: Arc::default(),
+            capacity: CapacityGuard::default(),
             drain: Drain::default(),
             others: Others::default(),
             authentication: Arc::new(Authentication::of(config, &random(&**randomness))),

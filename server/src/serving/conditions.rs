@@ -4,6 +4,7 @@
 //! `quorate health`, and `/readyz` reports an import.
 
 use crate::replica::outbox::Disconnect;
+use crate::serving::capacity::NoRoom;
 use crate::serving::node::Node;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,11 +23,8 @@ pub(crate) enum Condition {
          `etcdctl alarm disarm`"
     )]
     EtcdNoSpace,
-    #[error(
-        "writes that add data are rejected because the server is close to its memory limit, or too many of its peers are: \
-         delete data, compact etcd's history, close clients, or add memory"
-    )]
-    LowMemory,
+    #[error(transparent)]
+    NoRoom(NoRoom),
 }
 
 impl Condition {
@@ -36,7 +34,7 @@ impl Condition {
             Self::Draining => "draining",
             Self::EtcdImport => "etcd-import",
             Self::EtcdNoSpace => "etcd-nospace",
-            Self::LowMemory => "low-memory",
+            Self::NoRoom(_) => "low-memory",
         }
     }
 }
@@ -54,9 +52,7 @@ impl Node {
             is_draining.then_some(Condition::Draining),
             is_importing.then_some(Condition::EtcdImport),
             is_full.then_some(Condition::EtcdNoSpace),
-            self.backstop
-                .rejects_growth()
-                .then_some(Condition::LowMemory),
+            self.lack_of_room().map(Condition::NoRoom),
         ];
         all.into_iter().flatten().collect()
     }

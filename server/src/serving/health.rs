@@ -73,7 +73,6 @@ fn cannot_write(server: &Node) -> Option<String> {
             "{FULL}: other servers are serving the clients; free some space; the server resumes automatically"
         )),
         None if readiness.may_serve() => readiness.is_slow().then(|| SLOW.to_owned()),
-        None if server.replica.is_out_of_memory() => Some(super::memory::OUT_OF_MEMORY.to_owned()),
         None if !server.log.has_space() => {
             Some(format!("{FULL}: free some space; the server resumes automatically"))
         }

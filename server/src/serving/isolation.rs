@@ -27,9 +27,8 @@ pub(crate) async fn disconnect_when_isolated(server: Arc<Node>, stop: Cancellati
     }
     loop {
         let (is_isolated, is_full) = (!readiness.may_serve(), !server.log.has_space());
-        // `health::stalls` and `serving::memory` log their own reasons.
-        let is_logged = readiness.is_stalled() || replica.is_out_of_memory();
-        if is_isolated && !was_isolated && !is_logged {
+        // `health::stalls` logs its own reason.
+        if is_isolated && !was_isolated && !readiness.is_stalled() {
             let why = match server.membership.others_could_be_an_ensemble() {
                 // It cannot follow the others, however well it hears them.
                 _ if is_full => "the log disk is full",

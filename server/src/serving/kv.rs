@@ -75,6 +75,14 @@ impl KvShared {
     }
 }
 
+/// The connection whose turn a write waits for.
+pub(super) struct Writer<'a> {
+    pub(super) client: &'a Client,
+    /// The number of the write's operations.
+    pub(super) operations: usize,
+    pub(super) window_share: super::capacity::WindowShare,
+}
+
 impl Node {
     /// How much of `etcd.quotaBytes` the store uses.
     pub fn kv_quota_used_bytes(&self, store: &Store) -> u64 {
@@ -114,10 +122,9 @@ impl Node {
         self.write_kv_as(None, waits, caller, request).await
     }
 
-    /// `writer` is the connection whose turn the write waits for, and the number of its operations.
     pub(super) async fn write_kv_as(
         &self,
-        writer: Option<(&Client, usize)>,
+        writer: Option<Writer<'_>>,
         waits: Weak<()>,
         caller: Caller,
         request: Request,
@@ -168,7 +175,7 @@ impl Node {
 
     async fn propose_kv(
         &self,
-        writer: Option<(&Client, usize)>,
+        writer: Option<Writer<'_>>,
         waits: Weak<()>,
         caller: Caller,
         request: Request,
@@ -185,7 +192,7 @@ impl Node {
             .quota_bytes
             .saturating_add(uncounted.unwrap_or(0));
         // `quorate undo` shows it.
-        let sender = writer.map(|(client, _)| client.address_and_number());
+        let sender = writer.as_ref().map(|it| it.client.address_and_number());
         let action = Action::of_kv(Box::new(kv::Command {
             caller,
             quota_bytes,
@@ -207,14 +214,15 @@ impl Node {
         let bytes = encoded.len();
         let mut submission = Submission::new(connection, sequence, encoded);
         submission.caller = Some(waits);
-        submission.turn = writer.map(|(client, operations)| {
+        if let Some(writer) = writer {
             let load = Load {
                 bytes,
-                operations,
+                operations: writer.operations,
                 has_backlog: false,
             };
-            client.write_turn(load, self.clock.monotonic_us())
-        });
+            submission.turn = Some(writer.client.write_turn(load, self.clock.monotonic_us()));
+            submission.window_share = writer.window_share;
+        }
         // The waiter is registered last, because installing a snapshot fails all waiters.
         let waiter = submission
             .submit(self, || self.replica.kv_waiter(sequence))

@@ -10,8 +10,10 @@ use quorate_protocol::Id;
 use quorate_state::State;
 use quorate_state::kv::{Answer, Caller, Op, Request, Store};
 
+use super::capacity::{Allowance, NoRoom, WindowShare, growth};
 use super::kv::KvError;
-use super::memory::{Allowance, LowMemory, MemoryClaim, POLL_INTERVAL, growth};
+use super::kv::{PATIENCE, Writer};
+use super::memory::{ETCD_WATCH_BYTES, LowMemory, MemoryClaim, POLL_INTERVAL};
 use super::node::Node;
 use crate::traffic::limits::{Demand, Reservation, Resource};
 use crate::traffic::namespaces::Target;
@@ -21,8 +23,6 @@ use crate::traffic::{Account, Client, LimitExceeded, Protocol, targets};
 const DELAY_MAX_US: u64 = 1_000_000;
 /// Releases of locks that bypass the limits, for each connection. Further ones are checked like other writes.
 const RELEASES_PER_SECOND: usize = 1_000;
-/// Roughly what a watch takes.
-const WATCH_BYTES: u64 = 512;
 const SCHEME: &str = "etcd";
 
 /// One connection to the key-value store. It counts as a session from its first call until it is dropped.
@@ -39,6 +39,8 @@ pub struct AdmittedWrite {
     caller: Caller,
     request: Request,
     _reservation: Reservation,
+    growth_bytes: u64,
+    window_share: WindowShare,
 }
 
 /// Counts one watch against the limits until it is dropped.
@@ -117,8 +119,8 @@ impl KvClient {
         let (backstop, watches) = (&self.server.backstop, &self.client.account().etcd_watches);
         match claim {
             MemoryClaim::Client => {
-                let held = || watches.load(Relaxed) * WATCH_BYTES;
-                backstop.claim_watch(WATCH_BYTES, &self.allowance, held)
+                let held = || watches.load(Relaxed) * ETCD_WATCH_BYTES;
+                backstop.claim_watch(ETCD_WATCH_BYTES, &self.allowance, held)
             }
             claim => backstop.claim(claim),
         }
@@ -131,38 +133,41 @@ impl KvClient {
         }
     }
 
-    /// Like [`KvClient::claim_memory`], for what a write adds to the store. Deletes and keep-alives always pass.
+    /// Waits until the window for writes that add data has room for `write`. `copied_bytes` are those of existing values that it
+    /// stores again. [`KvClient::claim_growth`] must follow. Cancel safe.
     ///
     /// # Errors
     ///
-    /// [`LowMemory`].
-    pub fn claim_growth(&self, request: &Request) -> Result<(), LowMemory> {
-        let bytes = growth::of_kv_request(request);
-        let purpose = || self.purpose_of(request, bytes);
-        self.server
-            .backstop
-            .claim_growth(bytes, &self.allowance, purpose)
-    }
-
-    /// Delays a bulk write while a snapshot is short of memory, for less than the time that clients allow a call. Cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// [`LowMemory`].
-    pub async fn until_snapshots_afford(&self, request: &Request) -> Result<(), LowMemory> {
-        let (backstop, bytes) = (&self.server.backstop, growth::of_kv_request(request));
-        let mut waited = Duration::ZERO;
-        while !backstop.admits_change(bytes, &self.allowance, || self.purpose_of(request, bytes)) {
-            if waited >= super::kv::PATIENCE / 2 {
-                return Err(backstop.reject_change());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-            waited += POLL_INTERVAL;
-        }
+    /// [`KvError::Busy`]: the window has not drained in time, as without a quorum.
+    pub async fn enter_window(
+        &self,
+        write: &mut AdmittedWrite,
+        copied_bytes: u64,
+    ) -> Result<(), KvError> {
+        let bytes = growth::of_kv_request(&write.request).saturating_add(copied_bytes);
+        let guard = &self.server.capacity;
+        write.growth_bytes = bytes;
+        write.window_share = match guard.try_enter(bytes) {
+            Some(share) => share,
+            None => Box::pin(tokio::time::timeout(PATIENCE, guard.enter(bytes)))
+                .await
+                .map_err(|_| KvError::Busy)?,
+        };
         Ok(())
     }
 
-    /// Resolves when writes are refused, and much of the data that a download still refers to may have been compacted since this
+    /// Checks that there is room for what a write adds to the store. Deletes and keep-alives always pass.
+    ///
+    /// # Errors
+    ///
+    /// [`NoRoom`].
+    pub fn claim_growth(&self, write: &AdmittedWrite) -> Result<(), NoRoom> {
+        let purpose = || self.purpose_of(&write.request, write.growth_bytes);
+        self.server
+            .claim_growth(write.growth_bytes, &self.allowance, purpose)
+    }
+
+    /// Resolves when writes are about to be refused, and much of the data that a download still refers to may have been compacted since this
     /// call. The client sets the pace of a download, so writes cannot wait for it. Cancel safe.
     pub async fn until_download_keeps_too_much(&self) {
         let (server, backstop) = (&self.server, &self.server.backstop);
@@ -174,7 +179,7 @@ impl KvClient {
             compacted != compacted_before
                 && freed.saturating_sub(freed_before) > backstop.kept_for_locks().unsigned_abs()
         };
-        while !(backstop.rejects_growth() && has_freed_much()) {
+        while !(backstop.is_nearly_short() && has_freed_much()) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -185,9 +190,9 @@ impl KvClient {
         purpose.unwrap_or(growth::Purpose::Data)
     }
 
-    /// Estimates how much data fits into the memory of this server and of a quorum. `None` if that is not measured.
+    /// Estimates how much data can still be added. `None` if nothing limits that.
     pub fn free_bytes(&self) -> Option<u64> {
-        self.server.backstop.data_capacity()
+        self.server.free_bytes()
     }
 
     /// Lists the hard limits on what is stored under a prefix: the prefix, whether it counts keys or else bytes, and how many
@@ -266,6 +271,8 @@ impl KvClient {
             caller,
             request,
             _reservation: reservation,
+            growth_bytes: 0,
+            window_share: None,
         })
     }
 
@@ -280,6 +287,8 @@ impl KvClient {
             caller,
             request,
             _reservation,
+            window_share,
+            ..
         } = write;
         let (keys, bytes) = (keys_of(&request), request.bytes_put());
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -287,7 +296,11 @@ impl KvClient {
         let uncounted = account.count_write(keys.first().copied(), bytes, self.now_us());
         // Keep-alives must be on time, however many a connection has.
         let is_queued = !matches!(request, Request::Renew { .. });
-        let writer = is_queued.then_some((&self.client, keys.len()));
+        let writer = is_queued.then_some(Writer {
+            client: &self.client,
+            operations: keys.len(),
+            window_share,
+        });
         let written = self.server.write_kv_as(writer, waits, caller, request);
         let answer = written.await?;
         if let Some(write) = uncounted {

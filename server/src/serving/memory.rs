@@ -1,31 +1,25 @@
-//! The memory budget: how much a server holds for its clients, and what that leaves for the stored data.
+//! The memory budget: how much a server holds for its clients.
 //!
 //! The budget is divided into fixed pools, so that no kind of load and neither port can starve another. The pools count
 //! estimates; the `backstop` goes by the memory that the process really uses.
 
 mod backstop;
-pub(crate) mod growth;
 mod monitor;
 mod pressure;
-mod quorum;
-mod stopped_peers;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_state::State;
-
-pub(crate) use self::backstop::{Allowance, MemoryGuard};
+pub(crate) use self::backstop::MemoryGuard;
 pub use self::backstop::{LowMemory, MemoryClaim};
 use super::node::Node;
 use crate::config::Config;
-use crate::system::log_limit::LogLimit;
-use crate::system::memory::{LIMIT_INTERVAL, data_space_bytes, usable_memory_bytes};
+use crate::system::memory::{data_space_bytes, usable_memory_bytes};
 
-/// Why a server has stopped, for the log and the health checks.
-pub(crate) const OUT_OF_MEMORY: &str = "the data does not fit into this server's memory limit, so it has stopped applying the \
-    log and serving clients: give it as much memory as its peers have, or delete data through them; it resumes automatically";
-
+/// Roughly what a ZooKeeper watch takes beside its path.
+pub(crate) const WATCH_BYTES: usize = 300;
+/// Roughly what an etcd watch takes.
+pub(crate) const ETCD_WATCH_BYTES: u64 = 512;
 /// How often a request that waits for memory checks again.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// With no more connections than this, low memory refuses no connection or session: an operator needs one to delete data.
@@ -34,9 +28,6 @@ pub(crate) const CONNECTIONS_ALWAYS_ADMITTED: usize = 64;
 const BUFFERS_BYTES: u64 = 64 << 20;
 /// The pool for responses to ZooKeeper clients needs no more than this, or than twice one connection's limit.
 const RESPONSES_BYTES: u64 = 32 << 20;
-/// The share of the memory for data, in percent, beyond which the server warns.
-const WARNING_PERCENT: u64 = 80;
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// Below this `ulimit -d`, the address space that the allocator maps and never uses can exceed the reserve.
 const DATA_LIMIT_MIB_MIN: u64 = 512;
 
@@ -57,18 +48,6 @@ pub struct MemoryBudget {
     pub(crate) overflow: u64,
     /// Calls, requests, watches and unsent responses of etcd clients.
     pub(crate) etcd: u64,
-}
-
-/// The stored data is close to the memory that is left for it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the stored data takes about {} MiB of the {} MiB that the memory limit leaves for it: add memory, delete data, or \
-     compact etcd's history",
-    .stored >> 20, .capacity >> 20
-)]
-pub(crate) struct MemoryShortage {
-    stored: u64,
-    capacity: u64,
 }
 
 impl MemoryBudget {
@@ -106,16 +85,6 @@ impl MemoryBudget {
         let sizes = self.pools().into_iter().map(|(_, bytes)| bytes);
         sizes.fold(0, u64::saturating_add)
     }
-
-    /// What the limit leaves for stored data when all pools are full.
-    pub(crate) fn data_capacity(self) -> u64 {
-        self.limit.saturating_sub(self.total())
-    }
-
-    fn shortage(self, stored: u64) -> Option<MemoryShortage> {
-        let capacity = self.data_capacity();
-        (stored > capacity / 100 * WARNING_PERCENT).then_some(MemoryShortage { stored, capacity })
-    }
 }
 
 /// Converts a pool's size for use in this process.
@@ -129,52 +98,30 @@ impl Node {
         in_memory(self.memory_budget.etcd)
     }
 
-    pub(crate) fn memory_shortage(&self) -> Option<MemoryShortage> {
-        self.memory_budget.shortage(self.stored_bytes())
-    }
-
-    /// An estimate of the memory of the state and the lock index.
-    pub(crate) fn stored_bytes(&self) -> u64 {
-        let index = self.locks().memory_bytes();
-        self.replica.inspect(State::footprint).stored_bytes + index
+    /// Estimates the memory of the watches of both ports.
+    pub(crate) fn watch_bytes(&self) -> u64 {
+        let zookeeper = self
+            .replica
+            .inspect_watches(|table| table.watch_count() * WATCH_BYTES + table.path_bytes());
+        zookeeper as u64 + self.traffic.etcd_clients().1 * ETCD_WATCH_BYTES
     }
 }
 
-/// Logs the budget, warns while the stored data is close to the limit, and runs the backstop. Runs until it is dropped.
+/// Logs the budget, and runs the backstop. Runs until it is dropped.
 pub(crate) async fn watch(server: Arc<Node>) {
     let budget = server.memory_budget;
-    let data_mib = budget.data_capacity() >> 20;
     tracing::info!(
         limit_mib = budget.limit >> 20,
         clients_mib = budget.total() >> 20,
-        data_mib,
         "memory budget"
     );
-    if budget.etcd > 0 && server.config.etcd.quota_bytes > budget.data_capacity() {
-        tracing::warn!(
-            "etcd.quotaBytes allows more keys than fit the {data_mib} MiB that the memory limit leaves for data: lower it, \
-             or add memory"
-        );
-    }
     if data_space_bytes().is_some_and(|(_, limit)| limit >> 20 < DATA_LIMIT_MIB_MIN) {
         tracing::warn!(
             "`ulimit -d` is so low that the server may abort when it is nearly full: raise it to at least \
              {DATA_LIMIT_MIB_MIN} MiB, or limit memory with a cgroup instead"
         );
     }
-    tokio::join!(monitor::run(&server), warn_of_shortage(&server));
-}
-
-async fn warn_of_shortage(server: &Node) {
-    let warnings = LogLimit::new(1, WARNING_INTERVAL);
-    loop {
-        tokio::time::sleep(LIMIT_INTERVAL).await;
-        if let Some(shortage) = server.memory_shortage()
-            && warnings.next().is_some()
-        {
-            tracing::warn!("{shortage}");
-        }
-    }
+    monitor::run(&server).await;
 }
 
 #[cfg(test)]
@@ -202,13 +149,5 @@ mod tests {
     fn the_smallest_budget_leaves_no_pool_empty() {
         let pools = budget(MIB, Some(1)).pools();
         assert!(pools.iter().all(|(_, bytes)| *bytes > 0), "{pools:?}");
-    }
-
-    #[test]
-    fn the_warning_comes_before_the_data_and_full_pools_reach_the_limit() {
-        let budget = budget(512 * MIB, None);
-        assert_eq!(budget.shortage(200 * MIB), None);
-        assert!(budget.shortage(220 * MIB).is_some());
-        assert!(220 * MIB + budget.total() < budget.limit);
     }
 }

@@ -1,6 +1,7 @@
 //! Whether this server serves clients, how well, and how it stops doing so.
 
 pub(crate) mod admission;
+pub mod capacity;
 pub(crate) mod conditions;
 pub(crate) mod drain;
 pub(crate) mod expiry;

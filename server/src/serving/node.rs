@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicI64;
 use parking_lot::Mutex;
 use quorate_protocol::Zxid;
 
+use super::capacity::CapacityGuard;
 use super::drain::Drain;
 use super::inside::Inside;
 use super::kv::KvShared;
@@ -78,6 +79,7 @@ pub struct Node {
     pub proposal_budget: Arc<ProposalBudget>,
     pub memory_budget: MemoryBudget,
     pub backstop: Arc<MemoryGuard>,
+    pub capacity: CapacityGuard,
 }
 
 impl fmt::Debug for Node {
@@ -105,8 +107,6 @@ impl Node {
 
     /// Returns true if this server has no quorum, and serves reads to clients that accept that.
     pub(crate) fn is_read_only(&self) -> bool {
-        self.config.read_only_mode_enabled
-            && self.readiness.is_cut_off()
-            && !self.replica.is_out_of_memory()
+        self.config.read_only_mode_enabled && self.readiness.is_cut_off()
     }
 }

@@ -7,7 +7,9 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 
+use super::capacity::WindowShare;
 use super::node::Node;
+use crate::raft::proposals::Held;
 use crate::replica::budget::Admission;
 use crate::traffic::fairness::Turn;
 
@@ -21,6 +23,7 @@ pub(crate) struct Submission {
     pub(crate) caller: Option<Weak<()>>,
     /// Its place among the writes of other connections. Without one, it does not wait for them.
     pub(crate) turn: Option<Turn>,
+    pub(crate) window_share: WindowShare,
 }
 
 impl Submission {
@@ -31,6 +34,7 @@ impl Submission {
             command,
             caller: None,
             turn: None,
+            window_share: None,
         }
     }
 
@@ -60,7 +64,10 @@ impl Submission {
             self.connection,
             self.sequence,
             self.command,
-            ticket,
+            Held {
+                ticket,
+                _window_share: self.window_share,
+            },
         );
     }
 

@@ -55,6 +55,8 @@ pub trait Disk: Debug + Send + Sync + 'static {
 pub struct Room {
     /// Bytes that this process may still write.
     pub free: u64,
+    /// The size of the file system, less what is reserved for other users.
+    pub size: u64,
     /// Whether the file system is mounted read-only.
     pub is_read_only: bool,
 }
@@ -264,6 +266,9 @@ impl Disk for RealDisk {
         // Some FUSE file systems do not report their size.
         (found.f_blocks > 0).then(|| Room {
             free: found.f_bavail.saturating_mul(found.f_frsize),
+            size: (found.f_blocks.saturating_sub(found.f_bfree))
+                .saturating_add(found.f_bavail)
+                .saturating_mul(found.f_frsize),
             is_read_only: found.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
         })
     }

@@ -476,6 +476,8 @@ impl Disk for MemoryDisk {
         let capacity = state.capacity.unwrap_or(ROOMY);
         Some(Room {
             free: capacity.saturating_sub(state.used()),
+            // A lower capacity stands for the files of other programs.
+            size: ROOMY,
             is_read_only: false,
         })
     }

@@ -33,3 +33,11 @@ pub(crate) fn write(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), St
     let folder = path.parent().unwrap_or(Path::new("."));
     disk.sync_folder(folder).map_err(failed("sync"))
 }
+
+/// Like [`write()`], for a file that a power failure may lose.
+pub(crate) fn write_unsynced(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = path.with_extension("tmp");
+    super::log::remove_if_there(disk, &temporary)?;
+    write_all_at(&*disk.create(&temporary)?, bytes, 0)?;
+    disk.rename(&temporary, path)
+}

@@ -23,6 +23,8 @@ pub(crate) struct Limits {
     pub(crate) hard: u64,
     /// `hard`, or a lower `memory.high`, beyond which the kernel only slows the process down.
     pub(crate) soft: u64,
+    /// The memory of the machine, which other processes share.
+    pub(crate) machine: u64,
     /// The `memory.stat` of the innermost group of version 2, if such a group has a limit.
     stat: Option<PathBuf>,
 }
@@ -31,8 +33,7 @@ impl Limits {
     /// Returns `None` on a system without `/proc`.
     pub(crate) fn read() -> Option<Self> {
         let machine = fs::read_to_string("/proc/meminfo").ok()?;
-        let total = machine.lines().next()?.split_whitespace().nth(1)?;
-        let total = total.parse::<u64>().ok()? * 1024;
+        let total = kib_field(&machine, "MemTotal")?;
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         Some(Self::of(total, &own, |path| fs::read_to_string(path).ok()))
     }
@@ -46,9 +47,18 @@ impl Limits {
             if is_version_2 {
                 innermost.get_or_insert_with(|| file.with_file_name("memory.stat"));
             }
-            let Ok(limit) = text.trim().parse() else {
+            let Ok(mut limit) = text.trim().parse::<u64>() else {
                 continue;
             };
+            // In a container, the groups above it are not mounted. Version 1 still reports their lowest limit.
+            if !is_version_2 && let Some(stat) = read(&file.with_file_name("memory.stat")) {
+                let inherited = sum_of(&stat, &["hierarchical_memory_limit"]);
+                limit = if inherited > 0 {
+                    limit.min(inherited)
+                } else {
+                    limit
+                };
+            }
             soft = soft.min(limit);
             if !file.ends_with("memory.high") {
                 hard = hard.min(limit);
@@ -57,7 +67,12 @@ impl Limits {
                 stat.clone_from(&innermost);
             }
         }
-        Self { hard, soft, stat }
+        Self {
+            hard,
+            soft,
+            machine: total,
+            stat,
+        }
     }
 
     /// The socket buffers and kernel memory that count against these limits. Version 1 does not charge sockets.
@@ -66,6 +81,13 @@ impl Limits {
         stat.and_then(Result::ok)
             .map_or(0, |stat| sum_of(&stat, &KERNEL_FIELDS))
     }
+}
+
+/// Returns a field of `/proc/meminfo` or `/proc/self/status` that is given in KiB, in bytes.
+pub(super) fn kib_field(text: &str, name: &str) -> Option<u64> {
+    let mut values = text.lines().filter_map(|line| line.split_once(':'));
+    let (_, value) = values.find(|(field, _)| *field == name)?;
+    Some(value.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
 fn sum_of(stat: &str, names: &[&str]) -> u64 {
@@ -146,6 +168,8 @@ mod tests {
             ("pod/memory.max", "600\n"),
             ("memory/old/memory.limit_in_bytes", "300\n"),
             ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/task/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/task/memory.stat", "hierarchical_memory_limit 200\n"),
         ];
         let read = |path: &Path| {
             let is_it = |(name, _): &&(&str, &str)| Path::new("/sys/fs/cgroup").join(name) == path;
@@ -156,6 +180,7 @@ mod tests {
             ("0::/pod/throttled\n", 400),
             ("0::/pod/generous\n", 600),
             ("4:cpu,memory:/old\n0::/\n", 300),
+            ("4:memory:/task\n", 200),
             ("4:memory:/other\n", 1_000),
             ("", 1_000),
         ] {

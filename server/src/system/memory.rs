@@ -7,12 +7,46 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
-use super::cgroup::{Limits, memory_limit_bytes};
+use super::cgroup::{Limits, kib_field, memory_limit_bytes};
 use super::tasks;
 
 /// How often the limits are read again. An operator can change them while the server runs.
 pub(crate) const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
 const RESERVE_BYTES_MAX: u64 = 256 << 20;
+/// What a server takes without data: its caches, its buffers and the change history.
+const FIXED_BYTES_MAX: u64 = 64 << 20;
+/// What a machine's other processes are expected to take.
+const SYSTEM_BYTES_MAX: u64 = 2 << 30;
+
+/// Returns the stored bytes that fit a memory limit. The factor of two covers the allocator's gaps and a snapshot in progress.
+pub fn capacity_within(limit: u64) -> u64 {
+    (limit - FIXED_BYTES_MAX.min(limit / 4)) / 2
+}
+
+/// The inverse of [`capacity_within`].
+pub(crate) fn limit_for(capacity: u64) -> u64 {
+    let bytes = capacity.saturating_mul(2);
+    bytes.saturating_add(FIXED_BYTES_MAX.min(bytes / 3))
+}
+
+/// The data is too large for this server. All sizes are in bytes.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum DoesNotFit {
+    #[error(
+        "the data needs about {} MiB of memory, and does not fit into the memory limit of {} MiB",
+        .needed >> 20, .limit >> 20
+    )]
+    Snapshot { needed: u64, limit: u64 },
+    #[error(
+        "the stored data has reached {} MiB, and does not fit into the memory limit of {} MiB, which gives a capacity of {} MiB",
+        .stored >> 20, .limit >> 20, capacity_within(*.limit) >> 20
+    )]
+    Log { stored: u64, limit: u64 },
+}
+
+impl DoesNotFit {
+    pub(crate) const ADVICE: &str = "raise the memory limit; the files are intact";
+}
 
 /// The top of the memory limit, which stored data may not use.
 pub fn reserve_bytes(limit: u64) -> u64 {
@@ -56,22 +90,47 @@ impl Meter {
         &self.0
     }
 
-    /// How far [`Self::used_bytes`] can grow within all limits, including `ulimit -d`.
-    pub(crate) fn limit_bytes(&self) -> u64 {
+    /// The lowest limit, including `ulimit -d`.
+    fn limit_bytes(&self) -> u64 {
         let by_rlimit = getrlimit(Resource::Data).current.map(resident_within);
         by_rlimit.unwrap_or(u64::MAX).min(self.0.soft)
     }
 
-    /// The memory that the kernel cannot reclaim: the anonymous resident memory, and what cgroup v2 charges beside it. Beyond
-    /// half of the limit, free pages are released first, so that no decision depends on them.
-    pub(crate) fn used_bytes(&self) -> Option<u64> {
+    /// The limit that the capacity is derived from. It leaves other processes a fixed part of the machine, so that it does not
+    /// follow their load.
+    pub(crate) fn planning_limit_bytes(&self) -> u64 {
+        let machine = self.0.machine;
+        let own = machine - SYSTEM_BYTES_MAX.min(machine / 4);
+        self.limit_bytes().min(own)
+    }
+
+    /// Lowers `limit` to what other processes have left of the machine, unless a cgroup sets it. `used` is this process's part.
+    pub(crate) fn available_of(&self, limit: u64, used: u64) -> u64 {
+        let free = || {
+            let machine = fs::read_to_string("/proc/meminfo").ok()?;
+            let swap = kib_field(&machine, "SwapFree").unwrap_or(0);
+            Some(kib_field(&machine, "MemAvailable")? + swap)
+        };
+        let free = (self.0.soft == self.0.machine).then(free).flatten();
+        free.map_or(limit, |free| limit.min(used + free))
+    }
+
+    /// Returns the memory in use, and how far that can grow.
+    ///
+    /// It is what the kernel cannot reclaim: the anonymous resident memory, and what cgroup v2 charges beside it. Beyond half of
+    /// the limit, free pages are released first, so that no decision depends on them.
+    pub(crate) fn measure(&self) -> Option<(u64, u64)> {
         let kernel = self.0.kernel_bytes();
-        let used = status()?.anonymous_bytes + kernel;
-        if used <= self.limit_bytes() / 2 {
-            return Some(used);
+        let measure = || {
+            let used = status()?.anonymous_bytes + kernel;
+            Some((used, self.available_of(self.limit_bytes(), used)))
+        };
+        let (used, limit) = measure()?;
+        if used <= limit / 2 {
+            return Some((used, limit));
         }
         release_free_pages();
-        Some(status()?.anonymous_bytes + kernel)
+        measure()
     }
 }
 
@@ -116,20 +175,13 @@ pub(crate) fn status() -> Option<Status> {
 }
 
 fn parse_status(text: &str) -> Status {
-    let number = |name: &str| -> u64 {
-        let mut values = text.lines().filter_map(|line| line.strip_prefix(name));
-        let value = values.next().and_then(|value| {
-            let value = value.strip_prefix(':')?;
-            value.split_whitespace().next()?.parse().ok()
-        });
-        value.unwrap_or(0)
-    };
+    let bytes = |name| kib_field(text, name).unwrap_or(0);
     Status {
-        virtual_bytes: number("VmSize") * 1024,
-        resident_bytes: number("VmRSS") * 1024,
-        anonymous_bytes: number("RssAnon") * 1024,
-        data_bytes: number("VmData") * 1024,
-        threads: number("Threads"),
+        virtual_bytes: bytes("VmSize"),
+        resident_bytes: bytes("VmRSS"),
+        anonymous_bytes: bytes("RssAnon"),
+        data_bytes: bytes("VmData"),
+        threads: bytes("Threads") >> 10,
     }
 }
 

@@ -32,8 +32,9 @@ impl Store {
     pub(crate) fn footprint(&self) -> Footprint {
         let leases = self.leases.len() as u64 * LEASE_MEMORY_BYTES;
         let key_lists = self.lease_keys.len() as u64 * KEY_LIST_BYTES + self.leased_bytes;
+        let versions = self.versions.bytes() + self.versions.rounding_bytes();
         Footprint {
-            stored_bytes: self.versions.bytes() + leases + key_lists + self.auth_bytes,
+            stored_bytes: versions + leases + key_lists + self.auth_bytes,
             deletion_bytes: self.key_count() * TOMBSTONE_BYTES + 2 * self.auth_bytes,
         }
     }

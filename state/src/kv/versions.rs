@@ -21,7 +21,7 @@ use crate::runs::{Place, Runs};
 pub const VERSION_BYTES: u64 = 128;
 
 /// What a deletion takes in memory: a slot, an event, and a short key or the reference count of a shared one.
-pub(super) const TOMBSTONE_BYTES: u64 = 120;
+pub const TOMBSTONE_BYTES: u64 = 120;
 /// A deletion shares a longer key with the version that it ends.
 const COPIED_KEY_BYTES_MAX: usize = 32;
 
@@ -100,6 +100,8 @@ pub(crate) struct Versions {
     pub(super) counters: Counters,
     live: u64,
     bytes: u64,
+    /// What the allocator adds to `bytes`. The quota does not count it.
+    rounding_bytes: u64,
     /// The sum of all decreases of `bytes`.
     freed_bytes: u64,
     /// The sum of the versions' hashes.
@@ -168,6 +170,11 @@ impl Version {
     pub(super) fn bytes(&self) -> u64 {
         self.data.len() as u64 + VERSION_BYTES
     }
+
+    fn rounding_bytes(&self) -> u64 {
+        let len = self.data.len();
+        (crate::footprint::allocated_bytes(len) - len) as u64
+    }
 }
 
 impl<'a> Event<'a> {
@@ -214,6 +221,7 @@ impl Versions {
             },
             live: 0,
             bytes: 0,
+            rounding_bytes: 0,
             freed_bytes: 0,
             digest: 0,
             before_compaction: None,
@@ -285,6 +293,10 @@ impl Versions {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(super) fn rounding_bytes(&self) -> u64 {
+        self.rounding_bytes
     }
 
     pub(crate) fn freed_bytes(&self) -> u64 {
@@ -553,6 +565,7 @@ impl Versions {
         self.live += u64::from(newest.is_live);
         self.live -= u64::from(before.is_some_and(|before| before.is_live));
         self.bytes += version.bytes();
+        self.rounding_bytes += version.rounding_bytes();
         self.digest = self.digest.wrapping_add(version.fingerprint());
         self.counters.revision = version.mod_revision;
         self.slots.set(slot, Some(version));
@@ -659,6 +672,7 @@ impl Versions {
         let version = version.expect("a version is freed once");
         self.indexes.give_back(slot);
         self.bytes -= version.bytes();
+        self.rounding_bytes -= version.rounding_bytes();
         self.freed_bytes += version.bytes();
         let fingerprint = version.fingerprint();
         self.digest = self.digest.wrapping_sub(fingerprint);

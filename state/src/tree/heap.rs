@@ -10,6 +10,7 @@ use std::hint::black_box;
 
 use triomphe::Arc;
 
+use crate::footprint::allocated_bytes;
 use crate::pages::{Indexes, Pages};
 use crate::patches::Patches;
 
@@ -238,7 +239,7 @@ impl Heap {
     pub(crate) fn store(&mut self, chunks: &mut Chunks, head: &[u8], data: &[u8]) -> RecordId {
         let len = head.len() + data.len();
         if len > SMALL_MAX {
-            self.bytes += len;
+            self.bytes += allocated_bytes(len);
             let index = self.large.take();
             chunks.large.set(index, Some(large_record(head, data)));
             return RecordId::large(index);
@@ -272,7 +273,7 @@ impl Heap {
             }
             Place::Large(index) if len > SMALL_MAX => {
                 let old_len = chunks.get(id).len();
-                self.bytes = self.bytes + len - old_len;
+                self.bytes = self.bytes + allocated_bytes(len) - allocated_bytes(old_len);
                 // A record of about the same size can reuse the gap, so it does not count as freed.
                 if len.abs_diff(old_len) > old_len / 16 {
                     self.freed_bytes += old_len as u64;
@@ -304,7 +305,7 @@ impl Heap {
         match id.place() {
             Place::Small { chunk, offset } => self.free_slot(chunks, chunk, offset),
             Place::Large(index) => {
-                self.bytes -= chunks.get(id).len();
+                self.bytes -= allocated_bytes(chunks.get(id).len());
                 chunks.large.set(index, None);
                 self.large.give_back(index);
             }

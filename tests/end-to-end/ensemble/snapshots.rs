@@ -217,7 +217,9 @@ fn a_follower_needs_one_snapshot_although_the_leader_takes_several_during_the_tr
 #[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_follower_gives_up_its_history_for_a_snapshot_that_is_larger_than_its_own() {
     let disk = SmallDisk::mount(20);
-    let mut ensemble = led_by_the_first().with("quorate.logSegmentBytes", "1048576");
+    let mut ensemble = led_by_the_first()
+        .with("quorate.capacityBytes", "1099511627776")
+        .with("quorate.logSegmentBytes", "1048576");
     ensemble
         .set_data_dir(3, &disk.folder().join("data"))
         .unwrap();

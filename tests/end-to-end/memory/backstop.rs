@@ -9,6 +9,7 @@ use quorate_tests::client::{
 };
 use quorate_tests::this_test::{assert_has, until};
 
+use super::contained::UNLIMITED;
 use super::*;
 use crate::ensemble::scene::wait_for_line;
 
@@ -23,6 +24,7 @@ fn limited(ensemble: Ensemble) -> Ensemble {
 
 fn limited_to(bytes: usize, mut ensemble: Ensemble) -> Ensemble {
     let script = format!("ulimit -d {}; exec \"$@\"", bytes >> 10);
+    ensemble.set(UNLIMITED.0, UNLIMITED.1);
     ensemble.launch(1).wrapper = ["sh", "-c", &script, "sh"].map(str::to_owned).into();
     ensemble
 }

@@ -3,14 +3,14 @@
 use quorate_tests::client::{PERSISTENT, create, get_data};
 use quorate_tests::this_test::{say, until};
 
-use super::contained::{Contained, LIMIT_BYTES, flood};
+use super::contained::{Contained, LIMIT_BYTES, UNLIMITED, flood};
 use super::snapshots::delete_all;
 use super::*;
 
 #[test]
 #[ignore = "release check: needs cgroup v2, which tests/support/on-cgroup-v2 provides"]
 fn sockets_count_against_the_limit_and_memory_high_refuses_no_start() {
-    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut scene = Contained::start(&[LIMIT_BYTES], &[UNLIMITED]);
     let mut session = scene.session(1);
     session.ask(&create("/large", &vec![1; 500_000], PERSISTENT));
     // They never read, so their responses stay in the server's socket buffers.

@@ -14,7 +14,11 @@ const SHARE_BYTES: usize = 12 * MIB;
 const CONTAINER: i32 = 4;
 /// Not charged to any budget: these are the figures of `docs/guides/sizing.md`.
 const ZOOKEEPER_WATCH_BYTES: usize = 200;
+const INDEXED_CONTENDER_BYTES: usize = 700;
 const CONNECTION_BYTES: usize = 4_000;
+/// What deleting a key takes, and ending the session of an ephemeral znode beside its path.
+const TOMBSTONE_BYTES: usize = 120;
+const ENDING_BYTES: usize = 112;
 
 fn scene() -> Scene {
     let budget = (4 * SHARE_BYTES).to_string();
@@ -54,8 +58,13 @@ fn heap_bytes(scene: &Scene) -> usize {
 
 /// `make` returns the bytes that are charged for its objects, apart from `quorate_stored_bytes`.
 fn assert_charged(scene: &Scene, make: impl FnOnce() -> usize) {
+    assert_charged_except(scene, 0, make);
+}
+
+/// `deletion_bytes` are the part of `quorate_stored_bytes` that only deleting the objects will take.
+fn assert_charged_except(scene: &Scene, deletion_bytes: usize, make: impl FnOnce() -> usize) {
     let (stored, used) = (scene.metric("quorate_stored_bytes"), heap_bytes(scene));
-    let charged = make() + scene.metric("quorate_stored_bytes") - stored;
+    let charged = make() + scene.metric("quorate_stored_bytes") - stored - deletion_bytes;
     // Buffers are released a moment after their last use.
     let measured = until(|| match heap_bytes(scene).saturating_sub(used) {
         measured if measured <= charged * 5 / 4 => Ok(measured),
@@ -73,9 +82,15 @@ fn assert_charged(scene: &Scene, make: impl FnOnce() -> usize) {
 }
 
 /// The first objects fill the server's caches and buffers, and are not measured.
-fn assert_stored(scene: &Scene, count: usize, mut make: impl FnMut(Range<usize>)) {
+/// Deleting one object takes `deletion_bytes`.
+fn assert_stored(
+    scene: &Scene,
+    count: usize,
+    deletion_bytes: usize,
+    mut make: impl FnMut(Range<usize>),
+) {
     make(0..count / 4);
-    assert_charged(scene, || {
+    assert_charged_except(scene, count * deletion_bytes, || {
         make(count / 4..count / 4 + count);
         0
     });
@@ -85,7 +100,10 @@ fn assert_znodes(count: usize, znode: impl Fn(usize) -> Create) {
     let scene = scene();
     let mut session = scene.session();
     session.ask(&create("/services", b"", PERSISTENT));
-    assert_stored(&scene, count, |numbers| {
+    let last = znode(count);
+    let is_ephemeral = usize::from(last.flags == EPHEMERAL);
+    let deletion_bytes = is_ephemeral * (ENDING_BYTES + last.path.len() * 5 / 4);
+    assert_stored(&scene, count, deletion_bytes, |numbers| {
         create_all(&mut session, numbers, &znode);
     });
 }
@@ -140,8 +158,17 @@ fn znodes_with_acls_of_their_own() {
 
 #[test]
 fn lock_contenders() {
-    let path = |n| format!("/services/_c_{n:036}-lock-{n:010}");
-    assert_znodes(8_000, |n| create_record(&path(n), b"10.0.0.1", EPHEMERAL));
+    const COUNT: usize = 8_000;
+    let (scene, path) = (scene(), |n| format!("/services/_c_{n:036}-lock-{n:010}"));
+    let mut session = scene.session();
+    session.ask(&create("/services", b"", PERSISTENT));
+    let contender = |n| create_record(&path(n), b"10.0.0.1", EPHEMERAL);
+    create_all(&mut session, COUNT..COUNT + COUNT / 4, contender);
+    let deletion_bytes = COUNT * (ENDING_BYTES + path(0).len() * 5 / 4);
+    assert_charged_except(&scene, deletion_bytes, || {
+        create_all(&mut session, 0..COUNT, contender);
+        COUNT * INDEXED_CONTENDER_BYTES
+    });
 }
 
 #[test]
@@ -177,7 +204,7 @@ fn sessions() {
 #[test]
 fn small_keys() {
     let scene = scene();
-    assert_stored(&scene, 50_000, |numbers| {
+    assert_stored(&scene, 50_000, TOMBSTONE_BYTES, |numbers| {
         scene.put_all(numbers, |n| put(n, 24, 13));
     });
 }
@@ -186,7 +213,7 @@ fn small_keys() {
 fn large_keys() {
     let scene = scene();
     // With large requests, readings vary by about 2 MB. The data must be large enough to make that negligible.
-    assert_stored(&scene, 24_000, |numbers| {
+    assert_stored(&scene, 24_000, TOMBSTONE_BYTES, |numbers| {
         scene.put_all(numbers, |n| put(n, 24, 1_000 + n % 3_000));
     });
 }
@@ -199,7 +226,9 @@ fn keys_of_one_lease() {
         lease: 7,
         ..put(n, 24, 13)
     };
-    assert_stored(&scene, 30_000, |numbers| scene.put_all(numbers, leased));
+    assert_stored(&scene, 30_000, TOMBSTONE_BYTES, |numbers| {
+        scene.put_all(numbers, leased)
+    });
 }
 
 fn grant_all(scene: &Scene, numbers: Range<usize>, id_of: fn(usize) -> i64) {
@@ -229,7 +258,7 @@ fn lease_of(number: usize) -> i64 {
 #[test]
 fn leases() {
     let scene = scene();
-    assert_stored(&scene, 40_000, |numbers| {
+    assert_stored(&scene, 40_000, 0, |numbers| {
         grant_all(&scene, numbers, lease_of);
     });
 }
@@ -238,7 +267,7 @@ fn leases() {
 #[test]
 fn leases_with_ascending_ids() {
     let scene = scene();
-    assert_stored(&scene, 40_000, |numbers| {
+    assert_stored(&scene, 40_000, 0, |numbers| {
         grant_all(&scene, numbers, |n| i64::try_from(n + 1).unwrap());
     });
 }
@@ -246,7 +275,7 @@ fn leases_with_ascending_ids() {
 #[test]
 fn keys_with_leases_of_their_own() {
     let scene = scene();
-    assert_stored(&scene, 12_000, |numbers| {
+    assert_stored(&scene, 12_000, TOMBSTONE_BYTES, |numbers| {
         grant_all(&scene, numbers.clone(), lease_of);
         scene.put_all(numbers, |n| PutRequest {
             lease: lease_of(n),

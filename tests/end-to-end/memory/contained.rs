@@ -18,11 +18,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::probe::ServerPorts;
 use super::snapshots::snapshots_of;
 use super::*;
-use crate::ensemble::scene::wait_for_line;
 
 pub(super) const LIMIT_BYTES: usize = 256 * MIB;
-/// What the sizing guide allows within that limit.
-pub(super) const GUIDE_BYTES: usize = 64 * MIB;
+/// The capacity that this limit gives.
+pub(super) const CAPACITY_BYTES: usize = 96 * MIB;
+/// Leaves everything to each server's own measurements.
+pub(super) const UNLIMITED: (&str, &str) = ("quorate.capacityBytes", "1099511627776");
 pub(super) const ADMIN_PORT: u16 = 8080;
 /// `QuotaExceeded`.
 pub(super) const REFUSED: i32 = -125;
@@ -82,12 +83,22 @@ impl Contained {
         SocketAddr::new(self.ensemble.address(id).ip(), ADMIN_PORT)
     }
 
+    fn try_metric(&self, id: u64, name: &str) -> Option<usize> {
+        let page = http::get(self.admin(id), "/metrics").ok()?.body;
+        let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
+        page.lines().find_map(value)
+    }
+
+    pub(super) fn metric(&self, id: u64, name: &str) -> usize {
+        until(|| self.try_metric(id, name).ok_or(name))
+    }
+
     pub(super) fn until_metric(&self, id: u64, name: &str, is_reached: impl Fn(usize) -> bool) {
         until(|| {
-            let page = http::get(self.admin(id), "/metrics").unwrap().body;
-            let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
-            let value = page.lines().find_map(value).expect(name);
-            is_reached(value).then_some(()).ok_or(value)
+            let value = self.try_metric(id, name);
+            value
+                .filter(|it| is_reached(*it))
+                .ok_or(format!("{name} is {value:?}"))
         });
     }
 
@@ -119,6 +130,18 @@ impl Contained {
         command.env("QUORATE_ENDPOINT", endpoint);
         command.current_dir(self.ensemble.folder(id));
         run(command, "", 3 * PATIENCE).unwrap()
+    }
+
+    /// Runs a command for servers in the directory of server `id`, within a memory limit.
+    pub(super) fn run_within(&self, id: u64, limit_bytes: usize, line: &str) -> Finished {
+        let cgroup = Cgroup::new(limit_bytes);
+        let wrapper = cgroup.wrapper();
+        let mut command = isolated(&wrapper[0]);
+        command.args(&wrapper[1..]).arg(quorate_binary().unwrap());
+        command
+            .args(line.split(' '))
+            .current_dir(self.ensemble.folder(id));
+        run(command, "", PATIENCE).unwrap()
     }
 
     /// Returns a zxid that precedes every later write.
@@ -244,7 +267,7 @@ pub(super) fn hold_locks(
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
 fn a_full_server_with_many_locks_restarts_and_indexes_them_when_there_is_room() {
-    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut scene = Contained::start(&[LIMIT_BYTES], &[UNLIMITED]);
     let mut holder = scene.session(1);
     assert_eq!(hold_locks(&mut holder, "/lock", 20_000).unwrap(), 0);
     let count = flood(&mut holder, "/data", 100_000);
@@ -268,36 +291,11 @@ fn a_full_server_with_many_locks_restarts_and_indexes_them_when_there_is_room() 
     }
     // A failed attempt to build the index is repeated only after half a minute.
     scene.restart(1);
-    // The index counts as stored, and is several times as large as the znodes of its locks.
-    scene.until_metric(1, "quorate_stored_bytes", |bytes| bytes > 20_000 << 10);
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
-fn growth_is_refused_when_only_the_receiving_server_has_room() {
-    let mut scene = Contained::start(&[LIMIT_BYTES; 3], &[]);
-    let _watchers = [2, 3].map(|id| scene.watcher(id, 90 * MIB));
-    flood(&mut scene.session(1), "/data", 100_000);
-    for id in scene.ensemble.ids() {
-        scene.take_locks(id);
-    }
-    scene.ensemble.check_running().unwrap();
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
-fn a_server_that_its_peers_have_filled_beyond_half_of_its_reserve_still_grants_locks() {
-    let scene = Contained::start(&[LIMIT_BYTES * 2, LIMIT_BYTES * 2, LIMIT_BYTES], &[]);
-    let (mut session, pid) = (scene.session(1), scene.ensemble.pid(3).unwrap());
-    let _watchers = [85 * MIB; 2].map(|bytes| scene.watcher(3, bytes));
-    for batch in 0.. {
-        let first = batch * batch_len(90_000);
-        assert_eq!(store(&mut session, "/data", first, 90_000), 0);
-        if memory_of(pid, "RssAnon") > LIMIT_BYTES / 100 * 91 {
-            break;
-        }
-    }
-    scene.take_locks(3);
+    let cookie = http::log_in(scene.admin(1), &scene.ensemble.data_dir(1)).unwrap();
+    until(|| {
+        let page = http::ask(scene.admin(1), "/console/locks", &cookie, None).unwrap();
+        page.body.contains("/lock1").then_some(()).ok_or(page.body)
+    });
 }
 
 #[test]
@@ -332,43 +330,12 @@ fn no_flood_of_one_connection_keeps_others_from_their_locks() {
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
-fn a_server_that_cannot_fit_its_leaders_snapshot_keeps_its_state_until_its_limit_is_raised() {
-    let limits = [LIMIT_BYTES, LIMIT_BYTES, LIMIT_BYTES * 3 / 8];
-    let mut scene = Contained::start(&limits, &[("snapCount", "1000")]);
-    let mut session = scene.session(1);
-    let mut store_mib = |parent: &str, mib: usize| {
-        for batch in 0..mib * MIB / BATCH_BYTES {
-            let first = batch * batch_len(90_000);
-            assert_eq!(store(&mut session, parent, first, 90_000), 0);
-        }
-    };
-    // Too much to be kept beside another state.
-    store_mib("/old", 20);
-    scene.take_locks(3);
-    assert!(scene.ensemble.stop(3).unwrap().success());
-    scene.ensemble.wait_for_leader(&[1, 2]).unwrap();
-    store_mib("/new", 90);
-    scene.outrun_log();
-    scene.ensemble.spawn(3).unwrap();
-    wait_for_line(&scene.ensemble, 3, &["leader's snapshot", "96 MiB"]);
-    until(|| match scene.ensemble.word(3, "srvr") {
-        Ok(report) if report.contains("memory limit") => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    assert_eq!(http::get(scene.admin(3), "/readyz").unwrap().status, 503);
-    scene.until_metric(3, "quorate_stored_bytes", |bytes| bytes > 15 * MIB);
-    scene.take_locks(1);
-    scene.cgroups[2].set_limit(LIMIT_BYTES);
-    scene.take_locks(3);
-    assert_eq!(scene.session(3).ask(&exists("/new0", false)).code(), 0);
-    scene.ensemble.check_running().unwrap();
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
 fn undo_restores_a_subtree_that_is_larger_than_its_own_memory() {
     const COUNT: usize = 640;
-    let (scene, small) = (Contained::start(&[LIMIT_BYTES], &[]), Cgroup::new(64 * MIB));
+    let (scene, small) = (
+        Contained::start(&[2 * LIMIT_BYTES], &[]),
+        Cgroup::new(64 * MIB),
+    );
     let (mut session, client) = (scene.session(1), scene.etcd(1));
     let value = |n: usize| n.to_le_bytes().repeat(12_500);
     session.ask(&create("/app", b"", PERSISTENT));
@@ -408,7 +375,7 @@ fn undo_restores_a_subtree_that_is_larger_than_its_own_memory() {
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
 fn a_full_server_sends_large_values_and_refuses_names_that_do_not_fit_until_its_limit_is_raised() {
-    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[UNLIMITED]);
     let mut session = scene.session(1);
     let undo = format!("undo /app --from http://{} --latest", scene.admin(1));
     session.ask(&create("/app", b"", PERSISTENT));
@@ -444,7 +411,7 @@ fn a_full_server_sends_large_values_and_refuses_names_that_do_not_fit_until_its_
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
-fn a_server_gives_up_its_change_history_before_it_stops_applying() {
+fn a_server_gives_up_its_change_history_for_the_data() {
     let limits = [2 * LIMIT_BYTES, 2 * LIMIT_BYTES, LIMIT_BYTES / 2];
     let history_bytes = (48 * MIB).to_string();
     let mut scene = Contained::start(&limits, &[("quorate.historyBytes", &history_bytes)]);
@@ -453,63 +420,10 @@ fn a_server_gives_up_its_change_history_before_it_stops_applying() {
     for _ in 0..60 {
         session.ask_all(&vec![set_data(&path, b"", -1); 100]);
     }
-    for batch in 0..180 {
-        let first = batch * batch_len(90_000);
-        assert_eq!(store(&mut session, "/data", first, 90_000), 0);
-    }
+    flood(&mut session, "/data", 90_000);
+    assert!(scene.metric(1, "quorate_stored_bytes") >= 48 * MIB);
     scene.take_locks(3);
     scene.ensemble.check_running().unwrap();
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
-fn a_leader_that_cannot_fit_the_data_stops_serving_until_its_limit_is_raised() {
-    // Without snapshots, which could not be loaded within the lower limit below.
-    let mut scene = Contained::start(&[2 * LIMIT_BYTES; 3], &[("snapSizeLimitInKb", "0")]);
-    let small = scene.ensemble.leader().unwrap();
-    let (other, cgroup) = (
-        scene.ensemble.others(small)[0],
-        usize::try_from(small).unwrap() - 1,
-    );
-    scene.cgroups[cgroup].set_limit(LIMIT_BYTES / 2);
-    scene.until_metric(small, "quorate_memory_headroom_bytes", |bytes| {
-        bytes < LIMIT_BYTES / 2
-    });
-    let mut session = scene.session(other);
-    for batch in 0..LIMIT_BYTES * 5 / 8 / BATCH_BYTES {
-        assert_eq!(
-            store(&mut session, "/data", batch * batch_len(90_000), 90_000),
-            0
-        );
-    }
-    until(|| match scene.ensemble.word(small, "srvr") {
-        Ok(report) if report.contains("memory limit") => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    assert_eq!(
-        http::get(scene.admin(small), "/readyz").unwrap().status,
-        503
-    );
-    scene.take_locks(other);
-
-    assert!(scene.ensemble.stop(small).unwrap().success());
-    // Less than before, so that the replay cannot finish.
-    scene.cgroups[cgroup].set_limit(LIMIT_BYTES * 7 / 16);
-    scene.ensemble.spawn(small).unwrap();
-    wait_for_line(&scene.ensemble, small, &["cannot replay", "112 MiB"]);
-    // It still completes a quorum.
-    scene.ensemble.kill(scene.ensemble.others(small)[1]);
-    scene.take_locks(other);
-    // Enough to resume, with a backlog that does not fit.
-    scene.cgroups[cgroup].set_limit(124 * MIB);
-    wait_for_line(
-        &scene.ensemble,
-        small,
-        &["stopped applying", "limit_mib=124"],
-    );
-    scene.take_locks(other);
-    scene.cgroups[cgroup].set_limit(2 * LIMIT_BYTES);
-    scene.take_locks(small);
 }
 
 #[test]
@@ -573,7 +487,7 @@ fn clients_that_stall_within_a_request_do_not_hold_up_others() {
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
 fn idle_watches_do_not_keep_a_full_server_from_deleting_keys() {
-    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[UNLIMITED]);
     let (client, runtime) = (scene.etcd(1), &scene.runtime);
     let key = put(0, 8, 6_000);
     let stored = runtime.block_on(client.call::<Acknowledgement>(PUT, &key));

@@ -2,7 +2,9 @@
 
 use quorate_tests::this_test::until;
 
-use super::contained::{Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, flood, store};
+use super::contained::{
+    CAPACITY_BYTES, Contained, LIMIT_BYTES, REFUSED, UNLIMITED, batch_len, flood, store,
+};
 use super::snapshots::delete_all;
 use super::*;
 
@@ -15,7 +17,7 @@ const REFILLED_BYTES: usize = 100 * MIB;
 /// Fills server 1 until it refuses a write beyond [`REFILLED_BYTES`]. Returns how many znodes were created.
 fn refill(session: &mut Connection, parent: &str, value_bytes: usize) -> usize {
     let mut count = flood(session, parent, value_bytes);
-    assert!(count * value_bytes > GUIDE_BYTES, "{parent}: {count}");
+    assert!(count * value_bytes > LIMIT_BYTES / 4, "{parent}: {count}");
     // Writes can outrun the defragmentation.
     until(|| {
         loop {
@@ -42,7 +44,7 @@ fn until_headroom_is_restored(scene: &Contained) {
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
 fn scattered_deletes_make_room_for_values_of_other_sizes_also_after_a_restart() {
-    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut scene = Contained::start(&[LIMIT_BYTES], &[UNLIMITED]);
     let mut session = scene.session(1);
     for (parent, value_bytes) in [("/a", 2_000), ("/b", 7_000), ("/c", 60_000)] {
         let count = refill(&mut session, parent, value_bytes);
@@ -61,7 +63,7 @@ fn scattered_deletes_make_room_for_values_of_other_sizes_also_after_a_restart() 
 #[ignore = "CI tier: needs a memory cgroup"]
 fn gaps_just_below_half_of_the_limit_are_reclaimed_when_writes_need_them() {
     // A snapshot's buffers would take the server beyond half of its limit.
-    let scene = Contained::start(&[LIMIT_BYTES], &[("snapSizeLimitInKb", "0")]);
+    let scene = Contained::start(&[LIMIT_BYTES], &[UNLIMITED, ("snapSizeLimitInKb", "0")]);
     let (mut session, pid) = (scene.session(1), scene.ensemble.pid(1).unwrap());
     let mut count = 0;
     while memory_of(pid, "RssAnon") < LIMIT_BYTES / 2 - MIB {
@@ -71,4 +73,18 @@ fn gaps_just_below_half_of_the_limit_are_reclaimed_when_writes_need_them() {
     delete_scattered(&mut session, "/small", count);
     until_headroom_is_restored(&scene);
     refill(&mut session, "/large", 60_000);
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn no_write_is_refused_below_the_capacity_while_the_sizes_of_values_change() {
+    let scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut session = scene.session(1);
+    for value_bytes in [2_000, 7_000, 60_000, 82_000, 20_000] {
+        let parent = format!("/{value_bytes}-");
+        let count = flood(&mut session, &parent, value_bytes);
+        let stored = scene.metric(1, "quorate_stored_bytes");
+        assert!(stored >= CAPACITY_BYTES, "{value_bytes}: {stored}");
+        delete_scattered(&mut session, &parent, count);
+    }
 }

@@ -1,7 +1,7 @@
 //! A seeded, random life of three servers under a cgroup limit.
 //!
-//! No server may be killed, a probe can always take a lock, and writes succeed whenever the data is below the size that the
-//! sizing guide allows. `QUORATE_LIFE_SECONDS` makes the life last that long, beyond one round of all acts.
+//! No server may be killed, a probe can always take a lock, and no write is refused while `quorate_stored_bytes` is below the
+//! capacity. Values are incompressible. `QUORATE_LIFE_SECONDS` makes the life last that long, beyond one round of all acts.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
@@ -15,7 +15,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 
 use super::contained::{
-    Contained, GUIDE_BYTES, LIMIT_BYTES, REFUSED, batch_len, commit, hold_locks,
+    CAPACITY_BYTES, Contained, LIMIT_BYTES, REFUSED, batch_len, commit, hold_locks,
 };
 use super::probe::ServerPorts;
 use super::snapshots::overwrite_during_snapshots;
@@ -26,6 +26,10 @@ const PROBE_PAUSE: Duration = Duration::from_millis(500);
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// What a znode or key takes beside its value, at most.
 const ENTRY_BYTES: usize = 250;
+/// Leaves room for the allocator's rounding, which the life's own count omits.
+const MODEST_BYTES: usize = CAPACITY_BYTES / 2;
+/// What the probes' locks may have released between a refusal and the reading of the metric.
+const PROBES_BYTES: usize = 16 << 10;
 const LOCK_BYTES: usize = 300;
 const WATCHES_BYTES: usize = 24 * MIB;
 const NO_NODE: i32 = -101;
@@ -33,7 +37,7 @@ const NODE_EXISTS: i32 = -110;
 
 #[derive(Clone, Copy, Debug)]
 enum Act {
-    /// A new team writes up to the guide's size.
+    /// A new team writes up to half of the capacity.
     Fill,
     /// A new team writes until it is refused.
     Flood,
@@ -51,7 +55,7 @@ enum Act {
     Rejoin,
     /// A server misses so many writes that it replaces its state with the leader's snapshot.
     Lag,
-    /// A server gets a lower limit while its peers are filled, so that it stops applying, and catches up afterwards.
+    /// A server gets a lower limit while its peers are filled, so that it sets the capacity.
     Squeeze(Remedy),
     /// A client overwrites the znodes of nearly full servers while they write snapshots to slow disks.
     Overwrite,
@@ -152,17 +156,20 @@ impl Life {
 
     /// Creates or deletes entries of a team, and repeats that after a lost connection. Returns false if memory was refused.
     fn write(&self, writer: &mut Writer, team: &Team, numbers: &[usize], creates: bool) -> bool {
-        let (value, name) = (vec![1; team.value_bytes], |n: &usize| {
-            format!("{}/{n:08}", team.name)
-        });
+        let name = |n: &usize| format!("{}/{n:08}", team.name);
+        let value = |n: &usize| {
+            let mut value = vec![0; team.value_bytes];
+            StdRng::seed_from_u64(*n as u64).fill(&mut value[..]);
+            value
+        };
         let znode = |n| match creates {
-            true => MultiOp::Create(create_record(&name(n), &value, PERSISTENT)),
+            true => MultiOp::Create(create_record(&name(n), &value(n), PERSISTENT)),
             false => MultiOp::Delete(delete_record(&name(n), -1)),
         };
         let key = |n| RequestOp {
             request_put: creates.then(|| PutRequest {
                 key: name(n).into(),
-                value: value.clone().into(),
+                value: value(n).into(),
                 ..PutRequest::default()
             }),
             request_delete_range: (!creates).then(|| DeleteRangeRequest {
@@ -204,7 +211,7 @@ impl Life {
         })
     }
 
-    /// Adds a team that writes until the data has `bytes`, or is refused beyond the guide's size.
+    /// Adds a team that writes until the data has `bytes`, or is refused at the capacity.
     fn fill(&mut self, bytes: usize) {
         let mut writer = self.writer();
         let mut team = Team {
@@ -234,12 +241,18 @@ impl Life {
         let mut stored = self.stored_bytes();
         while stored < bytes {
             let numbers: Vec<usize> = (team.next..team.next + count).collect();
-            let is_written = until(|| match self.write(&mut writer, &team, &numbers, true) {
-                false if stored < GUIDE_BYTES => Err(format!("refused at {} MiB", stored / MIB)),
-                is_written => Ok(is_written),
-            });
-            if !is_written {
-                say(&format!("refused at {} MiB", stored / MIB));
+            if !self.write(&mut writer, &team, &numbers, true) {
+                let [size, capacity] = ["quorate_stored_bytes", "quorate_stored_capacity_bytes"]
+                    .map(|name| self.scene.metric(writer.id, name));
+                say(&format!(
+                    "refused at {} of {} MiB",
+                    size / MIB,
+                    capacity / MIB
+                ));
+                assert!(
+                    size + PROBES_BYTES >= capacity,
+                    "refused below the capacity"
+                );
                 break;
             }
             team.next += count;
@@ -327,7 +340,7 @@ impl Life {
         })
     }
 
-    /// Only beyond the guide's size may the command keep declining for lack of memory. It must never stop halfway, or be killed.
+    /// Only beyond half of the capacity may the command keep declining for lack of memory. It must never stop halfway, or be killed.
     fn undo(&mut self, route: Route) {
         let mut writer = self.writer();
         let teams = (0..self.teams.len()).filter(|it| !self.teams[*it].entries.is_empty());
@@ -341,7 +354,7 @@ impl Life {
         if team.uses_etcd {
             self.history_bytes += (team.entries.len() - kept) * (team.value_bytes + ENTRY_BYTES);
         }
-        let is_small = self.stored_bytes() <= GUIDE_BYTES;
+        let is_small = self.stored_bytes() <= MODEST_BYTES;
         let moment = scene.next_zxid(id);
         for numbers in team.entries[kept..].chunks(128) {
             assert!(self.write(&mut writer, team, numbers, false));
@@ -401,11 +414,6 @@ impl Life {
         self.scene.restart(id);
         self.squeezed = Some(id);
         self.fill(usize::MAX);
-        let report = self.scene.ensemble.word(id, "srvr").unwrap_or_default();
-        say(&format!(
-            "stopped applying: {}",
-            report.contains("memory limit")
-        ));
         if remedy == Remedy::Delete {
             self.delete(0..1);
             self.scene.ensemble.wait_until_all_serve().unwrap();
@@ -413,6 +421,14 @@ impl Life {
         self.squeezed = None;
         self.scene.ensemble.check_running().unwrap();
         self.scene.cgroups[cgroup].set_limit(LIMIT_BYTES);
+        self.until_capacity_is_restored();
+    }
+
+    fn until_capacity_is_restored(&self) {
+        for id in self.scene.ensemble.ids() {
+            let name = "quorate_stored_capacity_bytes";
+            self.scene.until_metric(id, name, |it| it == CAPACITY_BYTES);
+        }
     }
 
     /// Stops a server and starts it with another limit, after `meanwhile`.
@@ -440,12 +456,13 @@ impl Life {
         for id in [3, 1] {
             self.resize(id, LIMIT_BYTES, |_| {});
         }
+        self.until_capacity_is_restored();
     }
 
     fn play(&mut self, act: Act) {
         let id = self.any_server();
         match act {
-            Act::Fill => self.fill(GUIDE_BYTES),
+            Act::Fill => self.fill(MODEST_BYTES),
             Act::Flood => self.fill(usize::MAX),
             Act::Thin => self.thin(),
             Act::Locks => self.take_many_locks(),
@@ -469,7 +486,7 @@ impl Life {
             Act::Lag => {
                 self.scene.ensemble.freeze(id).unwrap();
                 self.thin();
-                self.fill(GUIDE_BYTES);
+                self.fill(usize::MAX);
                 self.scene.outrun_log();
                 self.scene.ensemble.thaw(id).unwrap();
             }
@@ -482,7 +499,7 @@ impl Life {
         if matches!(
             act,
             Act::Fill | Act::Flood | Act::Squeeze(_) | Act::Overwrite | Act::Resize
-        ) && self.stored_bytes() >= GUIDE_BYTES
+        ) && self.stored_bytes() >= MODEST_BYTES
         {
             self.thin();
         }

@@ -1,6 +1,7 @@
 //! The real memory of servers: near its limit, against the estimates, and during large operations.
 
 mod backstop;
+mod capacity;
 mod catch_up;
 mod cgroup_v2;
 mod charges;

@@ -1,116 +1,21 @@
 //! Full servers recover by deletes alone, whatever they held before.
 
-use std::ops::Range;
-
-use quorate_tests::client::{PERSISTENT, create, create_record, delete_record, exists, set_record};
+use quorate_tests::client::{PERSISTENT, create, create_record, delete_record, set_record};
 use quorate_tests::this_test::{assert_has, until};
 
-use super::contained::{
-    BATCH_BYTES, Contained, LIMIT_BYTES, REFUSED, batch_len, commit, flood, store,
-};
+use super::capacity::store_mib;
+use super::contained::{Contained, LIMIT_BYTES, REFUSED, commit, flood};
 use super::snapshots::{delete_all, snapshots_of};
 use super::*;
-use crate::ensemble::scene::wait_for_line;
 
 const VALUE_BYTES: usize = 90_000;
-const SMALL_LIMIT_BYTES: usize = LIMIT_BYTES * 3 / 8;
-
-/// Returns the numbers of the znodes.
-fn store_mib(session: &mut Connection, mib: usize) -> Range<usize> {
-    let (batches, len) = (mib * MIB / BATCH_BYTES, batch_len(VALUE_BYTES));
-    for batch in 0..batches {
-        assert_eq!(store(session, "/data", batch * len, VALUE_BYTES), 0);
-    }
-    0..batches * len
-}
-
-/// Server 3 must serve the present data, and make a quorum with server 2.
-fn check_recovered(scene: &mut Contained) {
-    scene.take_locks(3);
-    scene.ensemble.check_running().unwrap();
-    scene.ensemble.kill(1);
-    scene.take_locks(3);
-    assert_ne!(scene.session(3).ask(&exists("/data0", false)).code(), 0);
-    scene.ensemble.spawn(1).unwrap();
-    scene.restart(3);
-    scene.take_locks(3);
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
-fn a_server_that_has_stopped_applying_resumes_after_deletes_through_its_peers() {
-    let mut scene = Contained::start(&[LIMIT_BYTES, LIMIT_BYTES, SMALL_LIMIT_BYTES], &[]);
-    for restarts in [false, true] {
-        let mut session = scene.session(1);
-        let numbers = store_mib(&mut session, 100);
-        until(|| match scene.ensemble.word(3, "srvr") {
-            Ok(report) if report.contains("memory limit") => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
-        if restarts {
-            scene.ensemble.kill(3);
-        }
-        delete_all(&mut session, "/data", numbers);
-        if restarts {
-            scene.ensemble.spawn(3).unwrap();
-        }
-        scene.take_locks(3);
-    }
-    check_recovered(&mut scene);
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
-fn a_server_that_received_too_large_a_snapshot_restarts_and_resumes_after_deletes() {
-    let limits = [LIMIT_BYTES, LIMIT_BYTES, SMALL_LIMIT_BYTES];
-    let mut scene = Contained::start(&limits, &[("snapCount", "1000")]);
-    // Its peers have heard of its capacity by the time that it serves.
-    scene.take_locks(3);
-    assert!(scene.ensemble.stop(3).unwrap().success());
-    scene.ensemble.wait_for_leader(&[1, 2]).unwrap();
-    let mut session = scene.session(1);
-    let numbers = store_mib(&mut session, 100);
-    scene.outrun_log();
-    scene.ensemble.spawn(3).unwrap();
-    wait_for_line(&scene.ensemble, 3, &["leader's snapshot", "96 MiB"]);
-    scene.ensemble.kill(3);
-    scene.ensemble.spawn(3).unwrap();
-    until(|| match scene.ensemble.word(3, "srvr") {
-        Ok(report) if report.contains("memory limit") => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    delete_all(&mut session, "/data", numbers);
-    check_recovered(&mut scene);
-}
-
-#[test]
-#[ignore = "CI tier: needs a memory cgroup"]
-fn a_silent_small_server_does_not_count_as_having_room() {
-    let limits = [LIMIT_BYTES * 2, LIMIT_BYTES / 2, LIMIT_BYTES / 2];
-    let mut scene = Contained::start(&limits, &[]);
-    assert!(scene.ensemble.stop(3).unwrap().success());
-    for (parent, has_heard_of_it) in [("/a", true), ("/b", false)] {
-        if !has_heard_of_it {
-            scene.ensemble.kill(1);
-            scene.ensemble.spawn(1).unwrap();
-        }
-        scene.take_locks(1);
-        // The headroom is shared with a quorum once the peer has reported.
-        scene.until_metric(1, "quorate_memory_headroom_bytes", |bytes| {
-            bytes < LIMIT_BYTES / 2
-        });
-        flood(&mut scene.session(1), parent, VALUE_BYTES);
-        scene.take_locks(2);
-    }
-    scene.ensemble.check_running().unwrap();
-}
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
 fn after_deletes_a_server_restarts_within_a_lower_limit_and_keeps_its_history() {
-    let mut scene = Contained::start(&[LIMIT_BYTES], &[]);
+    let mut scene = Contained::start(&[2 * LIMIT_BYTES], &[]);
     let (mut session, first) = (scene.session(1), snapshots_of(&scene.ensemble, 1).pop());
-    let numbers = store_mib(&mut session, 120);
+    let count = store_mib(&mut session, 176);
     let newest = || snapshots_of(&scene.ensemble, 1).pop();
     let until_newer = |before| until(|| (newest() > before).then_some(()).ok_or("no snapshot"));
     until_newer(first);
@@ -118,7 +23,7 @@ fn after_deletes_a_server_restarts_within_a_lower_limit_and_keeps_its_history() 
     // More extra snapshots than a server retains.
     let mut deleted = 0;
     for percent in [30, 55, 80, 100] {
-        let (before, end) = (newest(), numbers.end * percent / 100);
+        let (before, end) = (newest(), count * percent / 100);
         delete_all(&mut session, "/data", deleted..end);
         deleted = end;
         until_newer(before);

@@ -10,7 +10,7 @@ use quorate_tests::this_test::{assert_has, until};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::contained::{Contained, LIMIT_BYTES, REFUSED, commit, flood};
+use super::contained::{Contained, LIMIT_BYTES, UNLIMITED, commit, flood};
 use super::*;
 
 const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
@@ -39,28 +39,29 @@ pub(super) fn delete_all(
     }
 }
 
-/// Fills the servers to nine tenths, and overwrites scattered znodes through server `id` until each server has written two
-/// snapshots to a slow disk. No session may end, and no small create of another client may fail. Deletes the znodes again.
+/// Fills the servers nearly to their capacity, and overwrites scattered znodes through server `id` until each server has written two
+/// snapshots to a slow disk. No session may end, and no write may fail. Deletes the znodes again.
 pub(super) fn overwrite_during_snapshots(scene: &Contained, id: u64) {
     let (mut writer, mut other) = (scene.session(id), scene.session(id));
     let flooded = flood(&mut writer, "/hot", VALUE_BYTES);
-    let count = flooded
-        .saturating_sub(LIMIT_BYTES / 12 / VALUE_BYTES)
-        .max(1);
+    let count = flooded.saturating_sub(MIB / VALUE_BYTES).max(1);
     delete_all(&mut writer, "/hot", count..flooded);
-    scene.until_metric(id, "quorate_memory_headroom_bytes", |bytes| bytes > 8 * MIB);
     let ids = scene.ensemble.ids();
     let slow_down = |id: &u64| scene.ensemble.spoil_syncs(*id, "delay_enter=30000");
     let tracers = Vec::from_iter(ids.iter().map(slow_down));
     let newest = |id: &u64| snapshots_of(&scene.ensemble, *id).pop();
     let mut numbers = (0..).map(|n| n * 7_919 % count);
-    let overwrite = |n| set_data(&format!("/hot{n}"), &[2; VALUE_BYTES], -1);
+    let (mut random, mut value) = (StdRng::seed_from_u64(1), [0; VALUE_BYTES]);
+    let mut overwrite = |n| {
+        random.fill(&mut value[..]);
+        set_data(&format!("/hot{n}"), &value, -1)
+    };
     for _ in 0..2 {
         for (id, before) in Vec::from_iter(ids.iter().map(|id| (id, newest(id)))) {
             until(|| {
-                let writes = Vec::from_iter(numbers.by_ref().take(500).map(overwrite));
+                let writes = Vec::from_iter(numbers.by_ref().take(500).map(&mut overwrite));
                 let replies = writer.ask_all(&writes);
-                assert!(replies.iter().all(|it| [0, REFUSED].contains(&it.code())));
+                assert!(replies.iter().all(|it| it.code() == 0));
                 let small = other.ask(&create("/small", b"data", PERSISTENT));
                 assert_eq!(small.code(), 0);
                 other.ask(&delete("/small", -1));
@@ -83,7 +84,7 @@ fn a_nearly_full_server_survives_overwrites_during_slow_snapshots() {
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
 fn a_stalled_download_of_a_snapshot_ends_before_it_keeps_a_server_from_writing() {
-    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[UNLIMITED]);
     let (client, reader, runtime) = (scene.etcd(1), scene.etcd(1), &scene.runtime);
     let overwrite_all = || {
         for number in 0..130 {
@@ -108,7 +109,7 @@ fn a_stalled_download_of_a_snapshot_ends_before_it_keeps_a_server_from_writing()
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
 fn deleted_znodes_do_not_end_the_download_of_a_snapshot_from_a_full_server() {
-    let scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    let scene = Contained::start(&[LIMIT_BYTES / 2], &[UNLIMITED]);
     let (client, reader, runtime) = (scene.etcd(1), scene.etcd(1), &scene.runtime);
     let mut session = scene.session(1);
     let write = |n| runtime.block_on(client.call::<Acknowledgement>(PUT, &put(n, 8, 500_000)));

@@ -157,7 +157,11 @@ fn a_full_disk_at_the_time_of_a_snapshot_does_no_more_harm() {
     fills_up(Node::new().with_busy_storage().with("snapCount", "60"));
 }
 
-fn fills_up(mut node: Node) {
+/// Lets the data fill a disk, as the files of another program would.
+const UNLIMITED: (&str, &str) = ("quorate.capacityBytes", "1099511627776");
+
+fn fills_up(node: Node) {
+    let mut node = node.with(UNLIMITED.0, UNLIMITED.1);
     let disk = SmallDisk::mount(16);
     disk.take(6).unwrap();
     node.set_data_dir(&disk.folder().join("data"));
@@ -213,7 +217,9 @@ fn fills_up(mut node: Node) {
 #[test]
 #[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
-    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    let mut node = Node::new()
+        .with(SEGMENT.0, SEGMENT.1)
+        .with(UNLIMITED.0, UNLIMITED.1);
     let disk = SmallDisk::mount(8);
     node.set_data_dir(&disk.folder().join("data"));
     node.start();
@@ -256,7 +262,9 @@ fn a_server_with_a_full_disk_stops_in_order_and_starts_again() {
 #[ignore = "CI tier: needs root, to mount a tmpfs"]
 fn incompressible_data_that_does_not_grow_never_fills_a_disk_of_five_times_its_size() {
     const ZNODES: usize = 500;
-    let mut node = Node::new().with(SEGMENT.0, SEGMENT.1);
+    let mut node = Node::new()
+        .with(SEGMENT.0, SEGMENT.1)
+        .with(UNLIMITED.0, UNLIMITED.1);
     let disk = SmallDisk::mount(50);
     node.set_data_dir(&disk.folder().join("data"));
     node.start();

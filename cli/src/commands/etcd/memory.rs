@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use quorate_etcd_files::{Census, is_data_dir};
-use quorate_state::{KEY_LIST_BYTES, LEASE_MEMORY_BYTES, LEASED_KEY_BYTES, VERSION_BYTES};
+use quorate_state::{
+    KEY_LIST_BYTES, LEASE_MEMORY_BYTES, LEASED_KEY_BYTES, TOMBSTONE_BYTES, VERSION_BYTES,
+};
 
 const BASE_MIB: u64 = 200;
 
@@ -33,8 +35,10 @@ pub(super) fn describe(data_dir: &Path) -> String {
 }
 
 fn stored_bytes(census: Census) -> u64 {
+    // The allocator rounds up by an eighth on average, and any version may be live.
     census.data_bytes
-        + census.versions * VERSION_BYTES
+        + census.data_bytes / 8
+        + census.versions * (VERSION_BYTES + TOMBSTONE_BYTES)
         + census.leases * LEASE_MEMORY_BYTES
         + census.leases.min(census.leased_versions) * KEY_LIST_BYTES
         + census.leased_versions * LEASED_KEY_BYTES
@@ -50,10 +54,10 @@ mod tests {
         let mut census = Census::default();
         (census.leases, census.versions, census.leased_versions) = (1, 10, 10);
         (census.data_bytes, census.leased_key_bytes) = (10 * 2_005, 10 * 2_000);
-        let (version, list_entry) = (128 + 2_005, 72 + 2_000);
+        let (version, list_entry) = (128 + 120 + 2_005, 72 + 2_000);
         assert_eq!(
             stored_bytes(census),
-            184 + 384 + 10 * (version + list_entry)
+            184 + 384 + 20_050 / 8 + 10 * (version + list_entry)
         );
     }
 }

@@ -16,8 +16,9 @@ use quorate_state::{Query, WatcherType, Write};
 
 use crate::clients::dispatch::Route;
 use crate::replica::outbox::{LocalRequest, OpenSession};
+use crate::serving::capacity::Allowance;
 use crate::serving::inside::OWN_ADDRESS;
-use crate::serving::memory::Allowance;
+use crate::serving::memory::WATCH_BYTES;
 use crate::serving::node::Node;
 use crate::traffic::limits::{self, Demand, Policy};
 use crate::traffic::namespaces::Target;
@@ -30,8 +31,6 @@ pub(super) const DELAYS_PER_TIMEOUT: u64 = 8;
 const RELEASES_PER_SECOND: usize = 100;
 const RELEASE_ATTEMPTS: usize = 2;
 const RELEASE_BYTES_MAX: usize = 16 << 10;
-/// Roughly what a watch takes beside its path.
-const WATCH_BYTES: usize = 300;
 
 #[derive(Debug)]
 pub(super) struct Gate {

@@ -34,7 +34,7 @@ use crate::replica::budget::buffers::BufferCharge;
 use crate::replica::budget::{Admission, Reservation};
 use crate::replica::outbox::{BUFFER_KEPT_BYTES, Disconnect, End, Outbox};
 use crate::replica::session_tracker::SessionHeartbeat;
-use crate::serving::memory::Allowance;
+use crate::serving::capacity::{Allowance, WindowShare};
 use crate::system::network::{ReadHalf, WriteHalf, tls};
 use crate::traffic::Protocol;
 
@@ -68,8 +68,8 @@ pub(in crate::clients) struct Connection {
     /// Whether the reserved request is long.
     is_long: bool,
     allowance: Allowance,
-    /// Until when this connection's writes may wait for a snapshot that is short of memory.
-    memory_deadline: Option<Instant>,
+    /// Belongs to the write that is about to be proposed.
+    window_share: WindowShare,
     output: BytesMut,
     /// The bytes that were sent from `output`, and still take memory in it.
     sent_bytes: usize,
@@ -114,7 +114,7 @@ impl Connection {
             buffer_bytes: input.capacity(),
             is_long: false,
             allowance: Allowance::default(),
-            memory_deadline: None,
+            window_share: None,
             shared,
             outbox,
             input,
@@ -203,7 +203,7 @@ impl Connection {
                 tokio::task::yield_now().await;
                 continue;
             }
-            if self.held.is_some() && self.propose_held() {
+            if self.held.is_some() && self.propose_held() || self.may_enter_window() {
                 continue;
             }
             // Release the admission turn to other connections before waiting.

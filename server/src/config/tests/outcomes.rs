@@ -60,6 +60,7 @@ etcd.url=https://zk1:2379/ => url: Some("https://zk1:2379")
 etcd.tls=true => tls: true
 etcd.quotaBytes=77 => quota_bytes: 77
 etcd.quotaLikeEtcd=true => quota_like_etcd: true
+quorate.capacityBytes=77 => capacity_bytes: Some(77)
 quorate.memoryBudgetBytes=77 => memory_budget_bytes: Some(77)
 quorate.adminKeyOnly=true => is_key_only: true
 quorate.backupHistory=true => backup_history: true

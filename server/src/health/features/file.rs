@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::table::Records;
 use crate::health::Health;
-use crate::storage::file::{Disk, write_all_at};
-use crate::storage::log::remove_if_there;
+use crate::storage::file::Disk;
 use crate::storage::small_file;
 use crate::system::tasks;
 
@@ -61,14 +60,7 @@ impl File {
             ensemble: self.ensemble.clone(),
             members,
         };
-        let temporary = self.path.with_extension("tmp");
-        remove_if_there(&*self.disk, &temporary)?;
-        write_all_at(
-            &*self.disk.create(&temporary)?,
-            &serde_json::to_vec(&stored)?,
-            0,
-        )?;
-        self.disk.rename(&temporary, &self.path)
+        small_file::write_unsynced(&*self.disk, &self.path, &serde_json::to_vec(&stored)?)
     }
 }
 

@@ -37,8 +37,6 @@ pub(crate) struct Progress {
     stored: AtomicU64,
     peak: AtomicU64,
     shrunk: Notify,
-    /// True while a caller waits for an extra snapshot.
-    wants_extra: watch::Sender<bool>,
     /// Has a receiver while a snapshot is being written.
     pub(super) writing: watch::Sender<()>,
     /// Notified when a leader's snapshot has not fitted on the disk. It may be far larger than this server's own.
@@ -59,7 +57,6 @@ impl Progress {
             stored: AtomicU64::new(0),
             peak: AtomicU64::new(0),
             shrunk: Notify::new(),
-            wants_extra: watch::Sender::new(false),
             writing: watch::Sender::new(()),
             lacks_space: Notify::new(),
         }
@@ -108,17 +105,6 @@ impl Progress {
             );
             self.request();
         }
-    }
-
-    /// Makes an extra snapshot due, and resolves when an attempt to write one has ended.
-    pub(crate) async fn take_extra(&self) {
-        self.wants_extra.send_replace(true);
-        self.shrunk.notify_one();
-        self.wants_extra.subscribe().wait_for(|it| !it).await.ok();
-    }
-
-    pub(super) fn on_extra_ended(&self) {
-        self.wants_extra.send_replace(false);
     }
 
     /// Resolves when no snapshot is being written. Such a snapshot keeps the memory of its state, even after that is replaced.
@@ -171,9 +157,9 @@ impl Progress {
         peak.saturating_sub(self.stored.load(Relaxed)) >= peak.max(LONG_LOG_BYTES) / 4
     }
 
-    /// Resolves when a caller waits for an extra snapshot, or the state has shrunk and the deletes have ended. Cancel safe.
+    /// Resolves when the state has shrunk and the deletes have ended. Cancel safe.
     pub(super) async fn until_extra_is_due(&self) {
-        while !*self.wants_extra.borrow() {
+        loop {
             if !self.has_shrunk() {
                 self.shrunk.notified().await;
                 continue;

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::save::SaveError;
 use super::source::Source;
@@ -14,6 +15,7 @@ use crate::raft::snapshot_io;
 use crate::repair::bootstrap as files;
 use crate::repair::bootstrap::{RecoveredData, RenewError};
 use crate::repair::offline::Folders;
+use crate::replica::Replica;
 use crate::replica::outbox::OutOfService;
 use crate::storage::file::Disk;
 use crate::storage::log::LogOptions;
@@ -26,6 +28,7 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 /// A view of a running server's applied state, which later entries do not change.
 pub(crate) struct Current {
     state: snapshot_io::Source,
+    replica: Arc<Replica>,
     /// About the size of its snapshot.
     pub(crate) bytes: u64,
 }
@@ -42,7 +45,12 @@ impl Current {
             return Err("this server's state differs from that of the majority");
         }
         let bytes = consensus.replica.inspect(snapshot_bytes_max);
-        Ok(Self { state, bytes })
+        let replica = Arc::clone(&consensus.replica);
+        Ok(Self {
+            state,
+            replica,
+            bytes,
+        })
     }
 }
 
@@ -64,6 +72,7 @@ impl Source {
             &folders,
             &disk,
             Path::new("/backup"),
+            &|| false,
         )
     }
 
@@ -75,6 +84,7 @@ impl Source {
         name: &str,
     ) -> Result<Self, SaveError> {
         let (folder, needed) = (folders.data().to_owned(), current.bytes);
+        let is_abandoned = || current.replica.affordable.abandons_snapshot.load(Relaxed);
         match disk.room(&folder).map(|room| room.free) {
             Some(free) if free < needed.saturating_mul(2) => Err(SaveError::NoRoom {
                 folder,
@@ -82,7 +92,13 @@ impl Source {
                 free,
                 is_with_data: true,
             }),
-            _ => Self::of_state(&current.state, folders, disk, &folder.join(name)),
+            _ => Self::of_state(
+                &current.state,
+                folders,
+                disk,
+                &folder.join(name),
+                &is_abandoned,
+            ),
         }
     }
 
@@ -93,6 +109,7 @@ impl Source {
         folders: &Folders,
         disk: &Arc<dyn Disk>,
         scratch: &Path,
+        is_abandoned: &dyn Fn() -> bool,
     ) -> Result<Self, SaveError> {
         let data_dir = folders.data().to_owned();
         let known = folders.identity().zip(state.last_applied.map(to_entry_id));
@@ -109,7 +126,8 @@ impl Source {
                 ..LogOptions::default()
             };
             dir.initialize_after(identity, &options, last, |store| {
-                files::write_snapshot(store, last, &state.view, &state.membership).map(drop)
+                files::write_snapshot(store, last, &state.view, &state.membership, is_abandoned)
+                    .map(drop)
             })?;
             Folders::of(&dir)
         });

@@ -6,6 +6,7 @@ use quorate_protocol::Zxid;
 use quorate_state::{Configuration, State, StateView};
 
 use crate::membership::configuration;
+use crate::raft::snapshot_io::Abandonable;
 use crate::raft::types::{CommittedLeaderId, LogId, Membership, StoredMembership};
 use crate::storage::log::{EntryId, LogOptions};
 use crate::storage::snapshots::{SnapshotFile, SnapshotInfo, SnapshotStore};
@@ -71,15 +72,16 @@ pub(crate) fn write_first_snapshot(
     let view = state.view();
     // Frees its memory before the snapshot takes as much.
     drop(state);
-    write_snapshot(snapshots, FIRST, &view, &membership)
+    write_snapshot(snapshots, FIRST, &view, &membership, &|| false)
 }
 
-/// Writes a snapshot that covers the entries up to `last`.
+/// Writes a snapshot that covers the entries up to `last`. Fails when `is_abandoned` returns true.
 pub(crate) fn write_snapshot(
     snapshots: &SnapshotStore,
     last: EntryId,
     state: &StateView,
     membership: &StoredMembership,
+    is_abandoned: &dyn Fn() -> bool,
 ) -> Result<SnapshotFile, StorageError> {
     let failed = |error| StorageError::io("write a snapshot to", snapshots.folder(), error);
     let info = SnapshotInfo {
@@ -88,7 +90,7 @@ pub(crate) fn write_snapshot(
             .map_err(|error| failed(io::Error::other(error)))?,
     };
     let mut writer = snapshots.begin(info)?;
-    if let Err(error) = state.write(&mut writer) {
+    if let Err(error) = state.write(&mut Abandonable(&mut writer, is_abandoned)) {
         // The disk's own error, if it has one.
         let refused = writer.failure().cloned();
         return Err(refused.unwrap_or_else(|| failed(io::Error::other(error))));

@@ -15,13 +15,16 @@ use super::Folders;
 use crate::config::{Config, Override};
 use crate::membership::MemberRules;
 use crate::membership::bootstrap::contact::formation::FormationError;
+use crate::membership::capacity::file::Stored;
+use crate::membership::capacity::{Capacity, Limit};
 use crate::membership::server_lines::known_addresses;
 use crate::repair::backup::name::describe_unscheduled;
 use crate::repair::bootstrap::RecoveredData;
 use crate::repair::bootstrap::first_start::{check_data, check_folders, has_data};
 use crate::security::tls::{HttpTls, ServerTls};
 use crate::storage::DataDir;
-use crate::storage::file::is_on_one_disk;
+use crate::storage::file::{Disk as _, RealDisk, is_on_one_disk};
+use crate::system::memory::Meter;
 
 /// The total time allowed for resolving all host names.
 const NAMES_LIMIT: Duration = Duration::from_secs(5);
@@ -98,11 +101,37 @@ pub fn check(file: &Path, overrides: &[Override]) -> (Verdict, Option<Config>) {
     }
     verdict.warnings.extend(ports.iter().filter_map(privileged));
     verdict.warnings.extend(unscheduled_backups(config));
+    verdict.warnings.extend(exceeded_capacity(config));
     if let Some(archive) = &config.archive_dir {
         verdict.warnings.extend(misplaced_archive(config, archive));
     }
     verdict.error = errors.into_iter().next();
     (verdict, Some(settings))
+}
+
+/// Compares the data that the server last had with the capacity that it would have within this process's memory limit.
+fn exceeded_capacity(config: &Config) -> Option<String> {
+    let stored = Stored::read(&RealDisk, &config.data_dir)
+        .ok()??
+        .stored_bytes;
+    let directories = [&config.data_dir, &config.log_dir].into_iter();
+    let disk_size = directories
+        .filter_map(|it| Some(RealDisk.room(it)?.size))
+        .min();
+    let memory_limit = Meter::read().map(|it| it.planning_limit_bytes());
+    let (setting, segment) = (config.capacity_bytes, config.log_segment_bytes);
+    let limit = Limit {
+        server: config.server_id.into(),
+        capacity: Capacity::of(setting, memory_limit, disk_size, segment),
+    };
+    (stored > limit.capacity.bytes).then(|| {
+        format!(
+            "the stored data takes about {} MiB, and this server's capacity would be {limit}, so it may reject writes or fail to \
+             start: delete data, or {}",
+            stored >> 20,
+            limit.remedy()
+        )
+    })
 }
 
 fn unscheduled_backups(config: &Config) -> Option<String> {

@@ -50,7 +50,7 @@ impl Data {
             }),
             |purged| {
                 let started = Instant::now();
-                let loaded = snapshot_io::load_newest_that_fits(&snapshots, purged);
+                let loaded = snapshot_io::load_newest(&snapshots, purged);
                 snapshot_took = started.elapsed();
                 loaded
             },

@@ -7,10 +7,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
-use parking_lot::Mutex;
-
-use super::growth::{OPERATION_BYTES, Purpose};
 use super::pressure::{Headroom, signed};
+use crate::serving::capacity::Allowance;
+use crate::serving::capacity::growth::{OPERATION_BYTES, Purpose};
+use crate::system::memory::capacity_within;
 
 /// Smaller operations are never refused. A connection may also restore this much of watches, where a refusal costs the connection.
 const SMALL_OPERATION_BYTES: u64 = 256 << 10;
@@ -18,8 +18,6 @@ const SMALL_OPERATION_BYTES: u64 = 256 << 10;
 const SESSION_BYTES: u64 = 8 << 10;
 /// Several times what an HTTP connection takes, because its buffers may still grow after the next measurement.
 const CONNECTION_BYTES: u64 = 256 << 10;
-/// An [`Allowance`] is one part in this many of the memory that is left.
-const ALLOWANCE_SHARE: i64 = 100;
 /// Concurrent requests leave one part in this many of their size spare: the connections of rejected ones take memory too.
 const KEPT_SHARE: u64 = 3;
 /// The buffers of output that cannot wait grow by doubling, the allocator returns the old ones late, and a disconnected
@@ -38,47 +36,21 @@ pub enum MemoryClaim {
     Operation(u64),
     /// Holding this many more bytes for a request that is still arriving, and what all of its port's clients hold.
     Request(u64, u64),
-    /// Keeping the old values of a write for a snapshot or backup in progress.
-    Snapshot,
 }
 
 /// The server is too close to its memory limit for a request. The request had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", match .0 {
-    MemoryClaim::Data(_) => "this server is close to its memory limit, or too many of its peers are, so it rejects writes that add \
-        data: delete data, compact etcd's history, or add memory",
-    MemoryClaim::Client => "this server is close to its memory limit, and rejects new streams and watches: use another server, \
-        close clients, or add memory",
+    MemoryClaim::Data(_) => "this server is close to its memory limit, or to that of a quorum, so it rejects writes that add data: delete data, \
+        compact etcd's history, close clients, or add memory",
+    MemoryClaim::Client => "this server is close to its memory limit, or watches have taken their share of it, so it rejects \
+        new streams and watches: use another server, close clients, or add memory",
     MemoryClaim::Request(..) => "this server is close to its memory limit, and rejects large \
         requests: send smaller ones, close clients, or add memory",
-    MemoryClaim::Snapshot => "a server is close to its memory limit while it writes a snapshot or backup, so bulk writes are \
-        rejected until that ends: retry, or add memory",
     MemoryClaim::Operation(_) => "this server is close to its memory limit, and rejects large responses and deletes: use smaller \
         ranges, compact etcd's history, or add memory",
 })]
 pub struct LowMemory(pub(super) MemoryClaim);
-
-/// What one connection has added in the current period, counted only while memory is rationed.
-///
-/// Its limit shrinks with the memory that is left, so that one connection's flood leaves room for the locks of others.
-#[derive(Debug, Default)]
-pub(crate) struct Allowance(Mutex<Usage>);
-
-#[derive(Debug, Default)]
-struct Usage {
-    period: u64,
-    bytes: u64,
-    /// The size of the connection's watches after its last claim for one.
-    watch_bytes: u64,
-}
-
-impl Allowance {
-    /// Credits memory that the connection has released.
-    pub(crate) fn credit(&self, bytes: u64) {
-        let mut usage = self.0.lock();
-        usage.bytes = usage.bytes.saturating_sub(bytes);
-    }
-}
 
 /// The [`Headroom`] of the last measurement, less what was admitted since.
 #[derive(Debug)]
@@ -87,13 +59,11 @@ pub struct MemoryGuard {
     clients: AtomicI64,
     watches: AtomicI64,
     coordination: AtomicI64,
-    changes: AtomicI64,
     rationed: AtomicI64,
     operations: AtomicI64,
     connections: AtomicI64,
-    /// Every [`Allowance`] is renewed when this changes.
-    pub(super) period: AtomicU64,
-    capacity: AtomicI64,
+    /// The memory limit.
+    limit: AtomicU64,
     pub(crate) rejected: AtomicU64,
 }
 
@@ -104,12 +74,10 @@ impl Default for MemoryGuard {
             clients: i64::MAX.into(),
             watches: i64::MAX.into(),
             coordination: i64::MAX.into(),
-            changes: i64::MAX.into(),
             rationed: 0.into(),
             operations: i64::MAX.into(),
             connections: i64::MAX.into(),
-            period: 0.into(),
-            capacity: i64::MAX.into(),
+            limit: u64::MAX.into(),
             rejected: 0.into(),
         }
     }
@@ -128,7 +96,6 @@ impl MemoryGuard {
                 // It passes through a buffer of its connection, which nothing else counts.
                 take_above(&self.clients, 2 * bytes, kept)
             }
-            MemoryClaim::Snapshot => !self.limits_changes(),
         };
         self.count(fits).then_some(()).ok_or(LowMemory(claim))
     }
@@ -149,43 +116,13 @@ impl MemoryGuard {
                 {
                     true
                 }
-                Purpose::Renewal | Purpose::Coordination => {
+                Purpose::Renewal | Purpose::Coordination | Purpose::Directory => {
                     self.take_share(&self.coordination, bytes, allowance)
                 }
                 Purpose::Exempt | Purpose::Overwrite => true,
             };
         let shortage = LowMemory(MemoryClaim::Data(bytes));
         self.count(fits).then_some(()).ok_or(shortage)
-    }
-
-    /// Returns false if a write of `bytes` has to wait, because a snapshot here or on a peer cannot afford its old values.
-    pub(crate) fn admits_change(
-        &self,
-        bytes: u64,
-        allowance: &Allowance,
-        purpose: impl FnOnce() -> Purpose,
-    ) -> bool {
-        bytes == 0
-            || !self.has_snapshot()
-            || take_above(&self.changes, bytes, self.rationed.load(Relaxed))
-            || !matches!(purpose(), Purpose::Overwrite | Purpose::Data)
-            || self.take_share(&self.changes, bytes, allowance)
-    }
-
-    /// Returns true while this server or a voter writes a snapshot or a backup.
-    pub(crate) fn has_snapshot(&self) -> bool {
-        self.changes.load(Relaxed) < i64::MAX
-    }
-
-    /// Returns true if bulk writes have to wait for a snapshot.
-    pub(crate) fn limits_changes(&self) -> bool {
-        self.changes.load(Relaxed) < self.rationed.load(Relaxed)
-    }
-
-    /// Counts a write that [`Self::admits_change`] has not admitted in time.
-    pub(crate) fn reject_change(&self) -> LowMemory {
-        self.count(false);
-        LowMemory(MemoryClaim::Snapshot)
     }
 
     /// Claims `bytes` for a watch or a stream. `held` returns the size of the connection's watches, and is called only near the limit.
@@ -199,13 +136,9 @@ impl MemoryGuard {
             return Ok(());
         }
         let held = held();
-        let fits = {
-            let before = allowance.0.lock().watch_bytes;
-            // Watches that have fired or were removed since.
-            allowance.credit(before.saturating_sub(held));
-            self.take_share(&self.watches, bytes, allowance)
-        };
-        allowance.0.lock().watch_bytes = held + if fits { bytes } else { 0 };
+        allowance.set_watch_bytes(held);
+        let fits = self.take_share(&self.watches, bytes, allowance);
+        allowance.set_watch_bytes(held + if fits { bytes } else { 0 });
         let shortage = LowMemory(MemoryClaim::Client);
         self.count(fits).then_some(()).ok_or(shortage)
     }
@@ -217,19 +150,15 @@ impl MemoryGuard {
 
     /// Takes `bytes` from `room`. The rationed part of it is taken only within the connection's allowance.
     fn take_share(&self, room: &AtomicI64, bytes: u64, allowance: &Allowance) -> bool {
-        if take_above(room, bytes, self.rationed.load(Relaxed)) {
-            return true;
-        }
-        let (mut usage, period) = (allowance.0.lock(), self.period.load(Relaxed));
-        if std::mem::replace(&mut usage.period, period) != period {
-            usage.bytes = 0;
-        }
-        let bytes_max = (room.load(Relaxed) / ALLOWANCE_SHARE).max(0).unsigned_abs();
-        let fits = usage.bytes + bytes <= bytes_max && take(room, bytes);
-        if fits {
-            usage.bytes += bytes;
-        }
-        fits
+        take_above(room, bytes, self.rationed.load(Relaxed))
+            || allowance.take(bytes, room.load(Relaxed).max(0).unsigned_abs()) && take(room, bytes)
+    }
+
+    /// Returns what watches may take beside data of this capacity: at least an eighth of the memory limit.
+    pub(crate) fn watch_bytes_max(&self, capacity: u64) -> u64 {
+        let limit = self.limit.load(Relaxed);
+        let data = capacity.saturating_add(capacity / 4);
+        (limit / 4 * 3).saturating_sub(data).max(limit / 8)
     }
 
     /// Returns true if a connection to the etcd port may allocate its buffers before the next measurement.
@@ -242,10 +171,11 @@ impl MemoryGuard {
         self.count(take(&self.clients, SESSION_BYTES))
     }
 
-    /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`.
+    /// Returns true if a connection whose watches take `held` bytes may restore watches that take `more`. They may exceed the
+    /// watches' share of the memory, because the clients of a failed server need another one.
     pub(crate) fn admits_restored_watches(&self, held: u64, more: u64) -> bool {
         let is_small = held + more <= SMALL_OPERATION_BYTES;
-        let fits = take_above(&self.watches, more, self.rationed.load(Relaxed));
+        let fits = take_above(&self.coordination, more, self.rationed.load(Relaxed));
         self.count(fits || is_small && take(&self.operations, more))
     }
 
@@ -282,30 +212,32 @@ impl MemoryGuard {
         Some(self.data.load(Relaxed)).filter(|bytes| *bytes < 1 << 62)
     }
 
-    /// The bytes that may be written before writes are refused or delayed.
-    pub(super) fn growth_headroom(&self) -> i64 {
-        // `changes` can be a peer's value.
-        let changes = self.changes.load(Relaxed);
-        let unrationed = changes.saturating_sub(self.rationed.load(Relaxed));
-        self.data.load(Relaxed).min(unrationed)
+    /// Estimates how much data fits beside the `stored` bytes. Up to the capacity, defragmentation makes the room that is not
+    /// free now. `None` if memory is not measured.
+    pub(crate) fn free_bytes(&self, stored: u64) -> Option<u64> {
+        let measured = self.data_headroom()?.max(0).unsigned_abs();
+        let capacity = capacity_within(self.limit.load(Relaxed));
+        Some(measured.max(capacity.saturating_sub(stored)))
     }
 
-    /// Estimates how much data can be added before writes are refused for long. `None` if memory is not measured.
-    pub(crate) fn data_capacity(&self) -> Option<u64> {
-        self.data_headroom()?;
-        Some(self.capacity.load(Relaxed).max(0).unsigned_abs())
+    /// Returns the error for even the smallest write that adds data, if that is refused.
+    pub(crate) fn shortage(&self) -> Option<LowMemory> {
+        let is_short = self.data.load(Relaxed) < OPERATION_BYTES.cast_signed();
+        is_short.then_some(LowMemory(MemoryClaim::Data(0)))
     }
 
-    /// Returns true if even the smallest write that adds data is refused.
-    pub fn rejects_growth(&self) -> bool {
-        self.data.load(Relaxed) < OPERATION_BYTES.cast_signed()
+    /// Returns true if writes that add data are refused, or are about to be.
+    pub(crate) fn is_nearly_short(&self) -> bool {
+        self.data.load(Relaxed) < self.kept_for_locks()
+    }
+
+    pub(super) fn set_limit(&self, bytes: u64) {
+        self.limit.store(bytes, Relaxed);
     }
 
     pub(super) fn set(&self, headroom: Headroom, rationed: i64) {
         self.data.store(headroom.data, Relaxed);
-        self.capacity.store(headroom.capacity, Relaxed);
         self.watches.store(headroom.watches, Relaxed);
-        self.changes.store(headroom.changes, Relaxed);
         self.coordination.store(headroom.coordination, Relaxed);
         self.rationed.store(rationed, Relaxed);
         self.renew_transient(headroom);
@@ -315,7 +247,7 @@ impl MemoryGuard {
     pub(super) fn renew_transient(&self, headroom: Headroom) {
         self.clients.store(headroom.clients, Relaxed);
         self.operations.store(headroom.operations, Relaxed);
-        self.connections.store(headroom.applying, Relaxed);
+        self.connections.store(headroom.last, Relaxed);
     }
 }
 
@@ -345,7 +277,7 @@ mod tests {
         backstop.set(
             Headroom {
                 data: 1_000,
-                watches: 1_000,
+                coordination: 1_000,
                 operations: 1_000,
                 ..Headroom::UNLIMITED
             },
@@ -364,17 +296,6 @@ mod tests {
         );
     }
 
-    #[test]
-    fn the_lowest_headroom_that_a_peer_can_report_does_not_overflow() {
-        let backstop = MemoryGuard::default();
-        let headroom = Headroom {
-            changes: i64::MIN,
-            ..Headroom::UNLIMITED
-        };
-        backstop.set(headroom, 1);
-        assert_eq!(backstop.growth_headroom(), i64::MIN);
-    }
-
     /// Growth is refused, and `left` bytes remain, of which the last megabyte is rationed.
     fn full(left: i64) -> MemoryGuard {
         let backstop = MemoryGuard::default();
@@ -383,7 +304,6 @@ mod tests {
                 data: -1,
                 clients: left,
                 coordination: left,
-                changes: left,
                 watches: left,
                 ..Headroom::UNLIMITED
             },
@@ -398,15 +318,15 @@ mod tests {
         (0..100_000).take_while(|_| write().is_ok()).count()
     }
 
-    #[test]
-    fn a_flood_of_one_connection_leaves_the_rationed_memory_to_others() {
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_one_connection_leaves_the_rationed_memory_to_others() {
         let (backstop, flooder) = (full(2_000_000), Allowance::default());
         let fits = |purpose| backstop.claim_growth(200, &flooder, || purpose).is_ok();
         assert!(!fits(Purpose::Data));
         assert_eq!(flood(&backstop, &flooder), 5_000 + 49);
         assert!(fits(Purpose::Exempt));
         for _ in 0..120 {
-            backstop.period.fetch_add(1, Relaxed);
+            tokio::time::advance(std::time::Duration::from_secs(60)).await;
             assert!((1..50).contains(&flood(&backstop, &flooder)));
         }
         assert!(flood(&backstop, &Allowance::default()) >= 10);
@@ -423,18 +343,6 @@ mod tests {
             .unwrap_err();
         assert_eq!((0..).take_while(|_| request().is_ok()).count(), 20);
         assert!(flood(&backstop, &Allowance::default()) > 20);
-    }
-
-    #[test]
-    fn a_snapshot_that_is_short_of_memory_delays_only_bulk_writes() {
-        let (backstop, bulk) = (full(1_100_000), Allowance::default());
-        let admits = |allowance, purpose| backstop.admits_change(1_000, allowance, || purpose);
-        let admitted = (0..).take_while(|_| admits(&bulk, Purpose::Overwrite));
-        assert_eq!(admitted.count(), 100 + 9);
-        assert!(backstop.limits_changes() && !admits(&bulk, Purpose::Data));
-        assert!(admits(&bulk, Purpose::Coordination) && admits(&bulk, Purpose::Exempt));
-        let modest = Allowance::default();
-        assert!(admits(&modest, Purpose::Data));
     }
 
     #[test]

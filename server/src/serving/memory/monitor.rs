@@ -1,40 +1,26 @@
-//! The tasks that measure the process's memory, poll the peers for theirs, and act on both.
+//! The tasks that measure the process's memory and act on it. Peers learn nothing of these measurements.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use quorate_state::State;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::backstop::{LowMemory, MemoryClaim, OVERFLOW_COST};
-use super::pressure::{AddressSpace, Gaps, Headroom, Reading, SnapshotCost};
-use super::quorum::Peers;
-use super::stopped_peers::StoppedPeers;
-use super::{OUT_OF_MEMORY, in_memory};
-use crate::health::exchange;
+use super::in_memory;
+use super::pressure::{AddressSpace, Headroom, Overfilling, Reading, SnapshotCost, signed};
 use crate::health::vitals::MemoryReport;
 use crate::replica::defragmentation::Defragmenter;
-use crate::replica::outbox::Disconnect;
 use crate::replica::{CONTENDER_BYTES, CONTENDERS_KEPT, Replica};
 use crate::serving::node::Node;
-use crate::system::memory::{LIMIT_INTERVAL, Meter, data_space_bytes};
-use crate::system::tasks;
+use crate::system::memory::{LIMIT_INTERVAL, Meter, data_space_bytes, limit_for, reserve_bytes};
 use crate::system::ticks::tick;
 
 /// The pause between measurements is the time in which this rate would use up the headroom.
 const GROWTH_BYTES_PER_MS: i64 = 1 << 20;
-const MEASUREMENT_PAUSE_MS_MIN: i64 = 20;
-const POLL_PAUSE_MS_MIN: i64 = 100;
+const PAUSE_MS_MIN: i64 = 20;
 const PAUSE_MS_MAX: i64 = 1_000;
-/// Peers delay their writes for a snapshot only for as long as it would take at this rate, or for [`LIMIT_INTERVAL`] at least. A
-/// hung disk or a stalled download must not hold up the ensemble.
-const SNAPSHOT_BYTES_PER_MS_MIN: u64 = 8 << 10;
-/// How often each connection's allowance is renewed.
-const ALLOWANCE_PERIOD_S: u64 = 60;
 /// How often a dropped lock index is tried again. An attempt holds the state's read lock while it visits ephemeral
 /// znodes and leased keys, until it has found too many contenders.
 const LOCK_INDEX_INTERVAL: Duration = Duration::from_secs(30);
@@ -51,24 +37,17 @@ pub(super) async fn run(server: &Node) {
         server,
         latest: watch::Sender::new(None),
     };
-    limit_transient_memory(server, i64::MAX);
     tokio::join!(
         monitor.measure(),
-        monitor.poll_peers(),
         monitor.keep_lock_index(),
         monitor.shorten_history(),
-        monitor.defragment(),
-        monitor.help_stopped_peers()
+        monitor.defragment()
     );
 }
 
-fn pause_for(headroom: i64, ms_min: i64) -> Duration {
-    let pause_ms = (headroom / GROWTH_BYTES_PER_MS).clamp(ms_min, PAUSE_MS_MAX);
-    Duration::from_millis(pause_ms.unsigned_abs())
-}
-
-fn pause(headroom: i64, ms_min: i64) -> Sleep {
-    let pause = pause_for(headroom, ms_min);
+fn pause(headroom: i64) -> Sleep {
+    let pause_ms = (headroom / GROWTH_BYTES_PER_MS).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
+    let pause = Duration::from_millis(pause_ms.unsigned_abs());
     // A tick may come half a period late.
     match headroom > 2 * PAUSE_MS_MAX * GROWTH_BYTES_PER_MS {
         true => tick(pause),
@@ -81,9 +60,9 @@ impl Monitor<'_> {
         // Before the process is measured, because this may wait for a long entry.
         let look = |state: &State| (state.footprint(), state.pays_for_view());
         let (footprint, has_view) = self.server.replica.inspect(look);
-        let used = meter.used_bytes()?;
+        let (used, limit) = meter.measure()?;
         Some(Reading {
-            limit: meter.limit_bytes(),
+            limit,
             used,
             footprint,
             snapshot_bytes: snapshots.update(used, footprint.stored_bytes, has_view),
@@ -94,128 +73,105 @@ impl Monitor<'_> {
     async fn measure(&self) {
         let (mut meter, mut limit_read) = (Meter::read(), Instant::now());
         let (mut own, mut was_refused) = (Headroom::UNLIMITED, false);
-        let (started, mut snapshot_began) = (Instant::now(), None);
-        let (mut address_space, mut gaps) = (AddressSpace::default(), Gaps::default());
-        let mut snapshots = SnapshotCost::default();
+        let (mut address_space, mut overfilling) =
+            (AddressSpace::default(), Overfilling::default());
+        let (mut snapshots, server) = (SnapshotCost::default(), self.server);
         loop {
             if limit_read.elapsed() >= LIMIT_INTERVAL {
                 (meter, limit_read) = (Meter::read().or(meter), Instant::now());
             }
             let Some(reading) = meter.as_ref().and_then(|it| self.read(it, &mut snapshots)) else {
+                limit_transient_memory(server, own.operations);
+                server
+                    .replica
+                    .extensions()
+                    .set_free_bytes(server.free_bytes());
                 // With a meter, the reason may be that no file descriptor was free.
-                let retry = |_| pause_for(0, MEASUREMENT_PAUSE_MS_MIN);
-                sleep(meter.as_ref().map_or(LIMIT_INTERVAL, retry)).await;
+                meter
+                    .as_ref()
+                    .map_or_else(|| tick(Duration::from_secs(1)), |_| pause(0))
+                    .await;
                 if meter.is_none() {
                     self.latest.send_replace(None);
                 }
-                self.server.backstop.renew_transient(own);
+                server.backstop.renew_transient(own);
                 continue;
             };
             own = reading.headroom(own);
             if let Some((used, limit)) = data_space_bytes() {
                 let room = address_space.data_headroom(used, limit, reading.footprint.stored_bytes);
                 own.data = own.data.min(room);
-                own.capacity = own.capacity.min(room);
                 own.coordination = own.coordination.min(room + reading.reserve() / 2);
-                own.clients = own.coordination;
+                own.clients = own.clients.min(own.coordination);
             }
-            // The old values that a snapshot keeps are in the capacity already.
-            let gaps = gaps.update(reading);
-            let gaps = gaps.saturating_sub(reading.snapshot_bytes.unwrap_or(0));
-            own.capacity = own.capacity.saturating_add_unsigned(gaps);
-            snapshot_began = reading
-                .snapshot_bytes
-                .and(snapshot_began.or(Some(Instant::now())));
-            let expected_ms = reading.footprint.stored_bytes / SNAPSHOT_BYTES_PER_MS_MIN;
-            let expected = Duration::from_millis(expected_ms).max(LIMIT_INTERVAL);
-            let is_overdue = snapshot_began.is_some_and(|at: Instant| at.elapsed() > expected);
-            let shared = self.act_on(reading, own, is_overdue);
-            let (backstop, extensions) = (&self.server.backstop, self.server.replica.extensions());
-            extensions.set_data_capacity(backstop.data_capacity());
-            let period = started.elapsed().as_secs() / ALLOWANCE_PERIOD_S;
-            backstop.period.store(period, Relaxed);
-            let is_refused = shared.data < 0;
+            let limit = meter
+                .as_ref()
+                .map_or(reading.limit, Meter::planning_limit_bytes);
+            server.backstop.set_limit(limit);
+            own.data -= self.lead_over_quorum(limit);
+            own.watches = own.watches.min(self.watch_room(reading));
+            *server.replica.affordable.failure.lock() = overfilling.check(reading, own, limit);
+            self.act_on(reading, own);
+            let is_refused = own.data < 0;
             if std::mem::replace(&mut was_refused, is_refused) != is_refused {
                 log_change(reading, is_refused);
             }
             self.latest.send_replace(Some((reading, own)));
-            pause(backstop.growth_headroom(), MEASUREMENT_PAUSE_MS_MIN).await;
+            pause(
+                own.data
+                    .min(reading.unpaced_bytes())
+                    .min(own.watches - reading.rationed()),
+            )
+            .await;
         }
     }
 
-    /// Returns the headroom that this server shares with a quorum. `is_overdue` is true if its snapshot takes too long.
-    fn act_on(&self, reading: Reading, own: Headroom, is_overdue: bool) -> Headroom {
-        let (server, replica) = (self.server, &self.server.replica);
-        let peers = Peers {
-            own: server.config.server_id.into(),
-            voters: server.consensus.raft.view().other_voters(),
-            reports: server.health.board.memory_reports(Instant::now()),
-            is_quorum: |servers: &_| server.consensus.raft.view().is_quorum(servers),
-        };
-        let shared = peers.limit(own, reading.data_size(), reading.rationed());
-        server.backstop.set(shared, reading.rationed());
-        server.connections.set_out_of_memory(own.applying < 0);
+    /// Returns how much more data this server can hold than a quorum, while no capacity is enforced. Growth beyond what a quorum
+    /// can hold would make those servers exit.
+    fn lead_over_quorum(&self, own_limit: u64) -> i64 {
+        if self.server.capacity.capacity_bytes() < u64::MAX {
+            return 0;
+        }
+        let voters = self.server.consensus.raft.view().voters();
+        let capacity = self
+            .server
+            .membership
+            .capacities
+            .borrow()
+            .memory_of_quorum(&voters);
+        let usable = |limit: u64| signed(limit - reserve_bytes(limit));
+        capacity.map_or(0, |it| (usable(own_limit) - usable(limit_for(it))).max(0))
+    }
+
+    /// Returns the headroom for watches that leaves room for the data to grow to the enforced capacity. Otherwise writes through
+    /// its peers could kill a server that is full of watches.
+    fn watch_room(&self, reading: Reading) -> i64 {
+        let (server, capacity) = (self.server, self.server.capacity.capacity_bytes());
+        // Such a capacity is not enforced, or was set to leave everything to the measurements.
+        if capacity >= reading.limit {
+            return i64::MAX;
+        }
+        let share = signed(server.backstop.watch_bytes_max(capacity));
+        // Restored watches may exceed the share, and must not use up the allowances for the watches of locks.
+        (share - signed(server.watch_bytes())).max(-reading.rationed() / 2) + reading.rationed()
+    }
+
+    fn act_on(&self, reading: Reading, own: Headroom) {
+        let (server, affordable) = (self.server, &self.server.replica.affordable);
+        server.backstop.set(own, reading.rationed());
+        server.connections.set_out_of_memory(own.last < 0);
         limit_transient_memory(server, own.operations);
-        let applicable = if peers.may_stop(false) {
-            own.applying
-        } else {
-            i64::MAX
-        };
-        replica.affordable.applied_bytes.store(applicable, Relaxed);
-        let had_stopped = replica.is_out_of_memory();
-        let stops = replica.awaits_snapshot() || own.applying < 0 && peers.may_stop(had_stopped);
-        let mut report = MemoryReport::new(own, reading.data_size(), stops);
-        report.changes.take_if(|_| is_overdue);
-        *server.health.memory.lock() = report;
-        if stops != had_stopped && !replica.awaits_snapshot() {
-            replica.set_out_of_memory(stops);
-            let (used_mib, limit_mib) = (reading.used >> 20, reading.limit >> 20);
-            if stops {
-                tracing::error!(used_mib, limit_mib, "{OUT_OF_MEMORY}");
-                replica.cut_sessions(false, Disconnect::NoQuorum);
-            } else {
-                tracing::info!(used_mib, limit_mib, "applying the log again");
-            }
-        }
-        shared
-    }
-
-    /// Near the limit, the regular status exchange is too slow to follow the peers' memory.
-    async fn poll_peers(&self) {
-        let (server, health) = (self.server, &self.server.health);
-        // A silent voter must not delay the polls of the others.
-        let (mut polled, mut polls) = (BTreeSet::new(), FuturesUnordered::new());
-        while !tasks::is_simulated() {
-            let headroom = server.backstop.growth_headroom();
-            let mut next = std::pin::pin!(pause(headroom, POLL_PAUSE_MS_MIN));
-            loop {
-                tokio::select! {
-                    () = &mut next => break,
-                    Some(voter) = polls.next() => polled.remove(&voter),
-                };
-            }
-            if pause_for(headroom, POLL_PAUSE_MS_MIN) < exchange::INTERVAL {
-                let voters = server.consensus.raft.view().other_voters().into_iter();
-                polls.extend(
-                    voters
-                        .filter(|it| polled.insert(*it))
-                        .map(|voter| async move {
-                            health.probe(voter, &health.own_vitals()).await;
-                            voter
-                        }),
-                );
-            }
-        }
-    }
-
-    async fn help_stopped_peers(&self) {
-        let (mut latest, mut peers) = (self.latest.subscribe(), StoppedPeers::default());
-        while latest.changed().await.is_ok() {
-            let Some((reading, _)) = *latest.borrow_and_update() else {
-                continue;
-            };
-            peers.check(self.server, reading.data_size()).await;
-        }
+        let (paces, leads) = (reading.paces_writes(), server.consensus.raft.leads());
+        affordable.appending.is_on.store(paces, Relaxed);
+        affordable.applying.is_on.store(paces && !leads, Relaxed);
+        let abandons = reading.abandons_snapshot(own);
+        affordable.abandons_snapshot.store(abandons, Relaxed);
+        server
+            .replica
+            .extensions()
+            .set_free_bytes(server.free_bytes());
+        let data_max = signed(reading.footprint.total_bytes()) + own.data;
+        *server.health.memory.lock() = Some(MemoryReport { data_max });
     }
 
     /// Lets the lock index use the memory that is measured to be free, once the server serves, and drops it when that is gone.
@@ -260,13 +216,13 @@ impl Monitor<'_> {
         }
     }
 
-    /// Peers that have started recently have no change history, so they accept more data than would fit beside it.
+    /// The change history must not keep the data from growing to its capacity.
     async fn shorten_history(&self) {
         let (mut latest, replica) = (self.latest.subscribe(), &self.server.replica);
         while latest.changed().await.is_ok() {
             let is_short = latest
                 .borrow_and_update()
-                .is_some_and(|(reading, own)| own.operations < reading.rationed());
+                .is_some_and(|(reading, own)| own.data < reading.rationed());
             if is_short && replica.has_long_history() {
                 replica.in_pause(Replica::shorten_history).await.ok();
             }
@@ -300,16 +256,13 @@ fn limit_transient_memory(server: &Node, room_bytes: i64) {
         .extensions()
         .set_affordable_answer(share(6, 4 << 20));
     // A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
+    let window = in_memory(server.capacity.window_bytes());
     server
         .proposal_budget
-        .set_affordable_bytes(share(32, 2 << 20));
-    // The cache fills with the entries that a server stores without applying them.
+        .set_affordable_bytes(share(32, 2 << 20).min(window));
+    // The cache fills with the entries that a lagging server has not applied.
     server.log.set_affordable_cache(share(4, 1 << 20));
-    // A follower holds its leader's entries until they are on the disk, and one more request.
-    replica
-        .affordable
-        .appended_bytes
-        .store(share(8, 256 << 10), Relaxed);
+    replica.affordable.set_spare_bytes(room_bytes);
     // Events and responses that cannot wait.
     let overflow = share(OVERFLOW_COST, 0).min(in_memory(server.memory_budget.overflow));
     replica.set_overflow_bytes_max(overflow.max(4 << 20));

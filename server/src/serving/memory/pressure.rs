@@ -5,21 +5,20 @@
 //! | Use | Share of the reserve |
 //! | --- | --- |
 //! | Writes that add data | None |
-//! | Bulk writes during a snapshot, which keeps the old values | An eighth |
-//! | Other writes during a snapshot | Three eighths |
 //! | Watches, sessions, leases, locks and elections; what a request holds temporarily | Half |
-//! | Applying the log; connections | Three quarters |
+//! | Connections; the old values that a snapshot keeps | Three quarters |
 //!
 //! What lasts must also leave the memory that deleting the data would take. The lock index is dropped before all of these. The
-//! memory of a snapshot does not last, so it delays writes instead of refusing them.
+//! memory of a snapshot does not last, so it refuses no write. It slows bulk writes down instead, and at worst the snapshot is
+//! abandoned.
 
 use quorate_state::Footprint;
 
-use crate::system::memory::reserve_bytes;
+use crate::system::memory::{DoesNotFit, capacity_within, reserve_bytes};
 
-/// What a server needs to store the log after it has stopped applying, or to lead for a moment, with the allocator's partly
-/// used pages and the kernel's memory for the process. It takes up to half of a small reserve.
-const STOPPED_BYTES_MIN: i64 = 20 << 20;
+/// What a server needs to store and send the log, with the allocator's partly used pages and the kernel's memory for the process.
+/// It takes up to half of a small reserve.
+const LAST_BYTES_MIN: i64 = 20 << 20;
 
 /// All sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -38,29 +37,24 @@ pub(super) struct Reading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Headroom {
     pub(super) data: i64,
-    /// `data`, with the memory that defragmentation can still gain.
-    pub(super) capacity: i64,
-    /// For new sessions and concurrent requests. The next two differ from it only through the peers' memory.
+    /// For new sessions and concurrent requests.
     pub(super) clients: i64,
+    /// `coordination`, or less if the watches have taken their share of the memory.
     pub(super) watches: i64,
     pub(super) coordination: i64,
-    /// For the data that is written during a snapshot, and otherwise unlimited.
-    pub(super) changes: i64,
     pub(super) operations: i64,
-    pub(super) applying: i64,
+    pub(super) last: i64,
 }
 
 impl Headroom {
     /// The headroom where memory is not measured. Claims cannot use it up.
     pub(super) const UNLIMITED: Self = Self {
         data: i64::MAX,
-        capacity: i64::MAX,
         clients: i64::MAX,
         watches: i64::MAX,
         coordination: i64::MAX,
-        changes: i64::MAX,
         operations: i64::MAX,
-        applying: i64::MAX,
+        last: i64::MAX,
     };
 }
 
@@ -74,40 +68,74 @@ impl Reading {
         signed(reserve_bytes(self.limit))
     }
 
-    /// The last part of the headroom for watches, coordination and changes, of which each connection gets only an allowance.
+    /// The last part of the headroom for watches and coordination, of which each connection gets only an allowance.
     pub(super) fn rationed(self) -> i64 {
         self.reserve() / 4
-    }
-
-    /// The size of the data with the memory for deleting it. All replicas of one state compute the same value.
-    pub(super) fn data_size(self) -> i64 {
-        signed(self.footprint.stored_bytes + self.footprint.deletion_bytes)
     }
 
     /// `last` is the result for the previous reading.
     pub(super) fn headroom(self, last: Headroom) -> Headroom {
         let reserve = self.reserve();
         let free = signed(self.limit) - signed(self.used);
-        let lasting = free - signed(self.footprint.deletion_bytes);
+        let clients = free - signed(self.footprint.deletion_bytes) - reserve / 2;
+        let coordination = clients + self.snapshot_cost();
         // A refusal ends only with a margin, so that it does not flap.
         let steady = |room: i64, last: i64| room - if last < 0 { reserve / 32 } else { 0 };
-        let coordination = lasting - reserve / 2;
-        let capacity = lasting + signed(self.snapshot_bytes.unwrap_or(0)) - reserve;
         Headroom {
-            data: steady(capacity, last.data).min(coordination),
-            capacity,
-            clients: coordination,
+            data: steady(coordination - reserve / 2, last.data),
+            clients,
             watches: coordination,
             coordination,
-            changes: self
-                .snapshot_bytes
-                .map_or(i64::MAX, |_| coordination - reserve / 8),
             operations: free - reserve / 2,
-            applying: steady(
-                free - (reserve / 4).max(STOPPED_BYTES_MIN.min(reserve / 2)),
-                last.applying,
+            last: steady(
+                free - (reserve / 4).max(LAST_BYTES_MIN.min(reserve / 2)),
+                last.last,
             ),
         }
+    }
+
+    fn snapshot_cost(self) -> i64 {
+        signed(self.snapshot_bytes.unwrap_or(0))
+    }
+
+    /// Returns what is left until a snapshot in progress slows bulk writes down.
+    pub(super) fn unpaced_bytes(self) -> i64 {
+        signed(self.limit / 4 * 3) - signed(self.used)
+    }
+
+    pub(super) fn paces_writes(self) -> bool {
+        self.snapshot_bytes.is_some() && self.unpaced_bytes() < 0
+    }
+
+    /// Returns true if abandoning the snapshot in progress is needed, and would help. A server that is full without it must still
+    /// be able to cut its log.
+    pub(super) fn abandons_snapshot(self, own: Headroom) -> bool {
+        own.last < 0 && self.snapshot_cost() >= self.reserve() / 8
+    }
+}
+
+/// Detects that the writes of its peers have filled a server beyond its capacity, so that it is about to be killed.
+#[derive(Debug, Default)]
+pub(super) struct Overfilling {
+    /// The size of the data when this server last admitted any growth itself.
+    admitted: Option<u64>,
+}
+
+impl Overfilling {
+    /// `limit` is the one that the capacity is derived from, which other processes do not affect.
+    pub(super) fn check(
+        &mut self,
+        reading: Reading,
+        own: Headroom,
+        limit: u64,
+    ) -> Option<DoesNotFit> {
+        let stored = reading.footprint.total_bytes();
+        self.admitted.take_if(|_| own.coordination >= 0);
+        let added = signed(stored) - signed(*self.admitted.get_or_insert(stored));
+        let is_overfilled = stored > capacity_within(limit)
+            && added > reading.reserve() / 32
+            && own.last + reading.snapshot_cost() < 0;
+        is_overfilled.then_some(DoesNotFit::Log { stored, limit })
     }
 }
 
@@ -133,28 +161,6 @@ impl SnapshotCost {
             self.overhead = Some(overhead);
         }
         has_view.then_some(added)
-    }
-}
-
-/// Estimates the memory of deleted data that the process has neither released nor reused.
-#[derive(Debug, Default)]
-pub(super) struct Gaps {
-    bytes: i64,
-    stored: i64,
-    /// What the process used beside its data when there were last no gaps.
-    overhead: i64,
-}
-
-impl Gaps {
-    pub(super) fn update(&mut self, reading: Reading) -> u64 {
-        let stored = signed(reading.footprint.stored_bytes);
-        let overhead = signed(reading.used) - stored;
-        let deleted = self.bytes + std::mem::replace(&mut self.stored, stored) - stored;
-        self.bytes = deleted.min(overhead - self.overhead).max(0);
-        if self.bytes == 0 {
-            self.overhead = overhead;
-        }
-        self.bytes.unsigned_abs()
     }
 }
 
@@ -216,31 +222,34 @@ mod tests {
     }
 
     #[test]
-    fn data_goes_first_then_unrationed_watches_then_coordination_then_applying() {
+    fn data_goes_first_then_unrationed_watches_then_coordination_then_connections() {
         for (lost, used) in [760, 810, 860, 910, 960].into_iter().enumerate() {
             let reading = reading(used, 0);
             let it = reading.headroom(Headroom::UNLIMITED);
             let unrationed = it.watches - reading.rationed();
-            let uses = [it.data, unrationed, it.coordination, it.applying];
+            let uses = [it.data, unrationed, it.coordination, it.last];
             let expected = [0, 1, 2, 3].map(|rank| rank < lost);
             assert_eq!(uses.map(|it| it < 0), expected, "{used}");
         }
     }
 
     #[test]
-    fn a_snapshot_limits_changes_before_it_takes_room_from_data_or_locks() {
+    fn a_snapshot_refuses_no_write_but_slows_writes_down_and_is_abandoned_last() {
         let mut cost = SnapshotCost::default();
-        assert_eq!(cost.update(780 << 20, 700 << 20, false), None);
-        let rooms = [780, 830, 880, 910].map(|used| {
+        assert_eq!(cost.update(600 << 20, 520 << 20, false), None);
+        let stages = [700, 800, 960].map(|used| {
             let mut reading = reading(used, 0);
-            reading.snapshot_bytes = cost.update(reading.used, 700 << 20, true);
+            reading.snapshot_bytes = cost.update(reading.used, 520 << 20, true);
             let it = reading.headroom(Headroom::UNLIMITED);
-            [it.changes - reading.rationed(), it.changes, it.data].map(|room| room >> 20)
+            assert_eq!(it.data >> 20, 200);
+            (reading.paces_writes(), reading.abandons_snapshot(it))
         });
-        let expected = [[45, 95, 20], [-5, 45, 20], [-55, -5, 20], [-85, -35, -10]];
-        assert_eq!(rooms, expected);
-        for used in [810, 850] {
-            assert_eq!(cost.update(used << 20, 700 << 20, false), None);
+        assert_eq!(stages, [(false, false), (true, false), (true, true)]);
+        let mut full = reading(960, 0);
+        full.snapshot_bytes = Some(1 << 20);
+        assert!(!full.abandons_snapshot(full.headroom(Headroom::UNLIMITED)));
+        for used in [630, 670] {
+            assert_eq!(cost.update(used << 20, 520 << 20, false), None);
             assert_eq!(cost.left_bytes, 30 << 20);
         }
     }
@@ -250,27 +259,24 @@ mod tests {
         let headroom = reading(551, 350).headroom(Headroom::UNLIMITED);
         assert!(headroom.watches < 0 && headroom.coordination < 0);
         let headroom = reading(550, 350).headroom(Headroom::UNLIMITED);
-        assert!(headroom.operations >= 350 << 20 && headroom.applying > 350 << 20);
+        assert!(headroom.operations >= 350 << 20 && headroom.last > 350 << 20);
     }
 
     #[test]
-    fn deleted_data_leaves_gaps_until_their_memory_is_released_or_reused() {
-        let mut gaps = Gaps::default();
-        // A delete, new data, a release, and then watches.
-        let sizes = [
-            (500, 400),
-            (500, 100),
-            (500, 200),
-            (310, 200),
-            (300, 200),
-            (700, 200),
-        ];
-        let found = sizes.map(|(used, stored)| {
-            let mut reading = reading(used, 0);
-            reading.footprint.stored_bytes = stored << 20;
-            gaps.update(reading) >> 20
-        });
-        assert_eq!(found, [0, 300, 200, 10, 0, 0]);
+    fn a_server_fails_only_if_data_from_its_peers_takes_its_last_memory() {
+        let fails = |steps: [(u64, u64); 2]| {
+            let mut overfilling = Overfilling::default();
+            let results = steps.map(|(used, stored)| {
+                let mut reading = reading(used, 0);
+                reading.footprint.stored_bytes = stored << 20;
+                overfilling.check(reading, reading.headroom(Headroom::UNLIMITED), 1_000 << 20)
+            });
+            results[1].is_some()
+        };
+        assert!(fails([(890, 700), (960, 760)]));
+        assert!(!fails([(890, 700), (940, 740)]));
+        assert!(!fails([(890, 700), (990, 700)]), "a storm of requests");
+        assert!(!fails([(890, 300), (990, 400)]), "watches");
     }
 
     #[test]

@@ -515,6 +515,13 @@ impl Log {
         rooms.map(|room| room.free).min()
     }
 
+    /// The size of the disk of the log or of the snapshots, whichever is smaller.
+    pub(crate) fn disk_size(&self) -> Option<u64> {
+        let folders = self.shared.folders().into_iter();
+        let rooms = folders.filter_map(|folder| self.shared.disk.room(&folder));
+        rooms.map(|room| room.size).min()
+    }
+
     /// Returns true if a write or the next segment has failed for lack of disk space.
     pub(crate) fn is_disk_full(&self) -> bool {
         let inner = self.shared.inner.lock();

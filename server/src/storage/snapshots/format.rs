@@ -299,6 +299,11 @@ struct Block {
 }
 
 impl SnapshotReader {
+    /// Returns the bytes of the file that were read, and its length.
+    pub(crate) fn progress(&self) -> (u64, u64) {
+        (self.offset, self.length)
+    }
+
     pub(crate) fn new(snapshot: &SnapshotFile) -> Result<SnapshotReader, StorageError> {
         let SnapshotFile {
             path,

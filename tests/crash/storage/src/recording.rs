@@ -263,6 +263,7 @@ impl Disk for RecordingDisk {
     fn room(&self, _folder: &Path) -> Option<Room> {
         Some(Room {
             free: 1 << 30,
+            size: 1 << 30,
             is_read_only: false,
         })
     }

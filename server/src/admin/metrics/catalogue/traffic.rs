@@ -82,14 +82,16 @@ fn memory(server: &Node, sheet: &mut Sheet) {
     );
     sheet.gauge(
         "quorate_stored_bytes",
-        "Estimated memory of all znodes, sessions, keys and leases, and of the index of locks.",
+        "Size of all znodes, sessions, keys and leases, as the capacity counts it.",
         server.stored_bytes(),
     );
-    sheet.gauge(
-        "quorate_stored_capacity_bytes",
-        "The memory limit minus the memory budget.",
-        budget.data_capacity(),
-    );
+    if let Some(limit) = server.capacity_limit() {
+        sheet.gauge(
+            "quorate_stored_capacity_bytes",
+            "The ensemble's capacity. When quorate_stored_bytes reaches it, writes that add data are rejected.",
+            limit.capacity.bytes,
+        );
+    }
     let backstop = &server.backstop;
     if let Some(bytes) = backstop.data_headroom() {
         sheet.gauge(
@@ -100,7 +102,7 @@ fn memory(server: &Node, sheet: &mut Sheet) {
     }
     sheet.counter(
         "quorate_memory_rejected_total",
-        "Requests and sessions that were rejected because the server was close to its memory limit.",
+        "Requests and sessions that were rejected at the capacity, or because the server was close to its memory limit.",
         &backstop.rejected,
     );
 }

@@ -4,21 +4,21 @@
 //! write that looks refused waits until those writes are applied, and until this server has applied everything that was
 //! committed when the write arrived. If it is still refused then, that reply is linearizable. Later requests wait behind it.
 //!
-//! Proposing any other write is safe, because the log decides again. A bulk write also waits here while a snapshot is
-//! [short of memory](super::memory).
+//! Proposing any other write is safe, because the log decides again. A bulk write also waits here for its share of the
+//! [window](crate::serving::capacity).
 
 use std::sync::{Arc, LazyLock};
 
-use quorate_protocol::{ErrorCode, OpCode};
+use quorate_protocol::OpCode;
 use quorate_state::{Action, Command};
-use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::core::Received;
 use super::super::forbidden::{Forbidden, Reason};
 use super::Connection;
+use super::memory::growth_of;
 use crate::replica::outbox::Disconnect;
-use crate::serving::memory::POLL_INTERVAL;
+use crate::serving::capacity::WindowShare;
 use crate::system::log_limit::LogLimit;
 use crate::system::tasks;
 
@@ -35,15 +35,17 @@ pub(super) struct LargeWrite {
 
 #[derive(Debug)]
 enum Stage {
-    /// The write is tried again at this time.
-    AwaitsMemory(Instant),
     Unchecked,
     AwaitsEarlierWrites,
     CatchingUp(AbortOnDropHandle<()>),
     CaughtUp,
+    AwaitsEarlierResponses,
+    /// The task returns `None` if this server lags too far.
+    AwaitsWindow(AbortOnDropHandle<Option<WindowShare>>),
+    InWindow(Option<WindowShare>),
 }
 
-/// Ends when this server has caught up for the write or may have memory for it, and never at another stage. Cancel safe.
+/// Ends when this server has caught up for the write or the window has room for it, and never at another stage. Cancel safe.
 pub(super) async fn caught_up(write: &mut Option<Box<LargeWrite>>) {
     if let Some(write) = write
         && let Stage::CatchingUp(task) = &mut write.stage
@@ -54,9 +56,10 @@ pub(super) async fn caught_up(write: &mut Option<Box<LargeWrite>>) {
         return;
     }
     if let Some(write) = write
-        && let Stage::AwaitsMemory(due) = write.stage
+        && let Stage::AwaitsWindow(task) = &mut write.stage
     {
-        return tokio::time::sleep_until(due).await;
+        write.stage = Stage::InWindow(task.await.ok().flatten());
+        return;
     }
     std::future::pending::<()>().await;
 }
@@ -84,23 +87,44 @@ impl Connection {
         Some(found)
     }
 
-    pub(super) fn hold_large_write(
-        &mut self,
-        received: Received,
-        op: OpCode,
-        action: Action,
-        is_afforded: bool,
-    ) {
+    pub(super) fn hold_large_write(&mut self, received: Received, op: OpCode, action: Action) {
         let consensus = &self.shared.server.consensus;
         self.large_write = Some(Box::new(LargeWrite {
             received,
             op,
             command: consensus.new_command(self.outbox.number(), self.sequence, action),
-            stage: match is_afforded {
-                true => Stage::Unchecked,
-                false => Stage::AwaitsMemory(Instant::now()),
-            },
+            stage: Stage::Unchecked,
         }));
+    }
+
+    /// Returns true if a write no longer has to wait for the responses before it. No event reports that.
+    pub(super) fn may_enter_window(&self) -> bool {
+        let stage = self.large_write.as_ref().map(|it| &it.stage);
+        matches!(stage, Some(Stage::AwaitsEarlierResponses))
+            && !self.outbox.lock().pending.holds_writes()
+    }
+
+    /// Proposes a write that was checked, unless it has to wait for its share of the window.
+    fn enter_window(&mut self, mut write: Box<LargeWrite>) -> Result<(), Disconnect> {
+        let server = Arc::clone(&self.shared.server);
+        let (request, request_bytes) = ((write.received, write.op), write.received.bytes);
+        let bytes = growth_of(&write.command.action, request_bytes);
+        if self.is_too_early_for_window(bytes) {
+            write.stage = Stage::AwaitsEarlierResponses;
+        } else if let Some(share) = server.capacity.try_enter(bytes) {
+            return self.propose_if_it_fits(request, write.command.action, request_bytes, share);
+        } else {
+            let entered = tasks::spawn(async move {
+                tokio::select! {
+                    biased;
+                    share = server.capacity.enter(bytes) => Some(share),
+                    () = server.readiness.until_request_is_overdue() => None,
+                }
+            });
+            write.stage = Stage::AwaitsWindow(AbortOnDropHandle::new(entered));
+        }
+        self.large_write = Some(write);
+        Ok(())
     }
 
     /// Proposes the write, refuses it, or continues to hold it.
@@ -110,24 +134,15 @@ impl Connection {
     ) -> Result<(), Disconnect> {
         let server = Arc::clone(&self.shared.server);
         let must_wait = match write.stage {
-            Stage::AwaitsMemory(_)
-                if self.snapshots_afford(&write.command.action, write.bytes()) =>
-            {
-                false
-            }
-            Stage::AwaitsMemory(_) if self.may_await_memory() => {
-                write.stage = Stage::AwaitsMemory(Instant::now() + POLL_INTERVAL);
-                true
-            }
-            Stage::AwaitsMemory(_) => {
-                server.backstop.reject_change();
-                self.core
-                    .refuse(write.received, write.op, ErrorCode::QuotaExceeded);
-                return Ok(());
+            Stage::InWindow(None) => return Err(Disconnect::NoQuorum),
+            Stage::AwaitsEarlierResponses => self.outbox.lock().pending.holds_writes(),
+            Stage::InWindow(Some(share)) => {
+                let (request, bytes) = ((write.received, write.op), write.received.bytes);
+                return self.propose_if_it_fits(request, write.command.action, bytes, share);
             }
             Stage::Unchecked | Stage::CaughtUp => false,
             Stage::AwaitsEarlierWrites => self.outbox.lock().pending.has_writes(),
-            Stage::CatchingUp(_) => true,
+            Stage::CatchingUp(_) | Stage::AwaitsWindow(_) => true,
         };
         if must_wait {
             self.large_write = Some(write);
@@ -143,7 +158,7 @@ impl Connection {
             Action::Write { write, .. } => forbidden.as_ref().map(|it| it.reply(write)),
             _ => None,
         }) else {
-            return self.propose_write(received, op, write.command.action, received.bytes);
+            return self.enter_window(write);
         };
         write.stage = match write.stage {
             Stage::CaughtUp => {

@@ -88,8 +88,10 @@ impl Connection {
             }
             inner.pending.push(pending);
         }
+        let mut submission = Submission::new(self.outbox.number(), sequence, proposal);
+        submission.window_share = self.window_share.take();
         self.held = Some(Held {
-            submission: Submission::new(self.outbox.number(), sequence, proposal),
+            submission,
             since_us: since,
             operations,
         });
@@ -109,8 +111,8 @@ impl Connection {
             self.outbox.lock().pending.holds_writes(),
         );
         if is_blocked {
-            // This wait depends on the client, and must not take up the window that others share.
-            held.submission.turn = None;
+            // This wait depends on the client, and must not take up the windows that others share.
+            (held.submission.turn, held.submission.window_share) = (None, None);
         } else if let (Some(operations), None) = (held.operations, &held.submission.turn) {
             let load = Load {
                 bytes,

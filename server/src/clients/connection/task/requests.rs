@@ -13,6 +13,7 @@ use super::super::attempts;
 use super::super::core::{Attempt, Room, Routed, Step};
 use super::super::gate::{self};
 use super::super::handshake::{self, Opening};
+use super::memory::growth_of;
 use super::{Connection, READS_OF_A_WRITER_MAX};
 use crate::admin::four_letter::{self, Word};
 use crate::admin::visitor::Visitor;
@@ -116,22 +117,19 @@ impl Connection {
                         self.core.refuse(received, op, ErrorCode::Unimplemented);
                         continue;
                     }
-                    if !self.has_memory_for(&action, payload_bytes) {
-                        self.core.refuse(received, op, ErrorCode::QuotaExceeded);
-                        continue;
-                    }
                     if self.shared.server.replica.extensions().has_advances() {
                         action.enable_advances();
                     }
-                    let is_afforded = self.snapshots_afford(&action, payload_bytes);
-                    if is_write && received.bytes > entry_point(op).replicated_bytes_max
+                    let bytes = growth_of(&action, payload_bytes);
+                    let is_held = is_write && received.bytes > entry_point(op).replicated_bytes_max
                         || self.forbidden(&action).is_some()
-                        || !is_afforded
-                    {
-                        self.hold_large_write(received, op, action, is_afforded);
+                        || self.is_too_early_for_window(bytes);
+                    let enter = || self.shared.server.capacity.try_enter(bytes);
+                    let Some(share) = (!is_held).then(enter).flatten() else {
+                        self.hold_large_write(received, op, action);
                         continue;
-                    }
-                    self.propose_write(received, op, action, payload_bytes)
+                    };
+                    self.propose_if_it_fits((received, op), action, payload_bytes, share)
                 }
                 Step::Confirm {
                     session,

@@ -1,6 +1,7 @@
 //! Short simulations with fixed seeds. `just sim` runs long ones.
 
 mod books;
+mod capacity;
 mod distance;
 mod extended_writes;
 mod failover;

@@ -1,5 +1,5 @@
-//! How much a write may add to the stored data. The backstop never refuses a write that adds nothing, and lets
-//! coordination use a part of the reserve.
+//! How much a write may add to the stored data, and what for. A write that adds nothing is never rejected, and coordination
+//! may use a reserve.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::locks::keys::is_deleted_object;
 use crate::traffic::{limits, targets};
 
 /// Roughly what an operation stores beside the bytes of its request.
-pub(super) const OPERATION_BYTES: u64 = 128;
+pub(crate) const OPERATION_BYTES: u64 = 128;
 /// What an entry of an ACL takes beside its id.
 const ACL_ENTRY_BYTES: usize = 80;
 /// A larger request is data, whatever it looks like.
@@ -35,11 +35,13 @@ pub(crate) enum Purpose {
     /// The write replaces or deletes at least as much data as it writes, so it takes memory only during a snapshot.
     Overwrite,
     /// It is coordination, and its znode or key exists. A holder renews, and a standby polls, for as long as it likes.
-    /// So do the updates with which Kubernetes deletes an object.
+    /// So do the updates with which Kubernetes deletes an object, and the first overwrite of any znode.
     Renewal,
-    /// It may be part of a lock, an election or a registration: a lease, a leased key, a Kubernetes Lease, an ephemeral
-    /// znode, or a lock's directory.
+    /// It may be part of a lock, an election or a registration: a lease, a leased key, a Kubernetes Lease or an
+    /// ephemeral znode.
     Coordination,
+    /// It creates a persistent znode that may be a lock's directory. No session or lease ever deletes it.
+    Directory,
     Data,
 }
 
@@ -180,10 +182,12 @@ pub(crate) fn purpose_of_write(
     let of_create = |create: &Create| {
         let data = create.data.as_deref().unwrap_or_default();
         let mode = CreateMode::from_flags(create.flags, None).unwrap_or(CreateMode::Persistent);
-        Purpose::of(
-            is_small && (mode.is_ephemeral() || data.is_empty() || data.starts_with(RECORD_START)),
-            !mode.is_sequential() && state.stat(&create.path).is_some(),
-        )
+        let is_lock_like = mode.is_ephemeral() || data.is_empty() || data.starts_with(RECORD_START);
+        let exists = !mode.is_sequential() && state.stat(&create.path).is_some();
+        match Purpose::of(is_small && is_lock_like, exists) {
+            Purpose::Coordination if !mode.is_ephemeral() => Purpose::Directory,
+            purpose => purpose,
+        }
     };
     let of_set = |set: &SetData| {
         let (data, stat) = (
@@ -193,6 +197,8 @@ pub(crate) fn purpose_of_write(
         let is_record = data.starts_with(RECORD_START);
         match stat.filter(|it| data.len() <= it.data_length.unsigned_abs() as usize) {
             Some(_) if is_small && (is_record || data.is_empty()) => Purpose::Exempt,
+            // Its record gets a longer header, which can move it into the next size class.
+            Some(stat) if stat.version == 0 => Purpose::Renewal,
             Some(_) => Purpose::Overwrite,
             None => {
                 let stat = stat.unwrap_or_default();
