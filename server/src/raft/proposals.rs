@@ -428,7 +428,7 @@ mod tests {
                 1,
                 sequence,
                 command(1, sequence),
-                Held::default(),
+                super::Held::default(),
             );
             caller
         });
