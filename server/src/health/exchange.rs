@@ -147,6 +147,11 @@ impl Health {
         self.membership.capacities.send_if_modified(|table| {
             let before = table.clone();
             table.on_status(server, vitals.capacity.as_ref(), vitals.is_settled, leads);
+            if let Some(memory) = vitals.memory.filter(|it| it.data_max < i64::MAX) {
+                let room = memory.data_max.saturating_sub(memory.data_size);
+                let stored = self.replica.stored_bytes();
+                table.on_older_room(server, stored.saturating_add_signed(room));
+            }
             *table != before
         });
         self.board.on_report(server, vitals, Instant::now());

@@ -560,7 +560,10 @@ fn the_status_of_one_of_five_voters_fits_into_one_packet() {
         stored: u64::MAX,
         receiving_bytes: Some(1 << 20),
         links: (2..=5).map(|server| (server, link.clone())).collect(),
-        memory: Some(super::vitals::MemoryReport { data_max: i64::MAX }),
+        memory: Some(super::vitals::MemoryReport {
+            data_max: i64::MAX,
+            data_size: i64::MAX,
+        }),
         capacity: Some(crate::membership::capacity::Report {
             members: (1..=5).map(|server| (server, capacity)).collect(),
             ..Default::default()

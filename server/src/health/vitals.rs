@@ -46,7 +46,6 @@ pub(crate) struct Vitals {
     /// Whether it stays out of elections, as after a hand-over because of a slow disk.
     pub(crate) abstains: bool,
     pub(crate) links: BTreeMap<u64, Link>,
-    #[serde(skip_deserializing)]
     pub(crate) memory: Option<MemoryReport>,
     /// `None` from release 0.5.
     pub(crate) capacity: Option<capacity::Report>,
@@ -96,11 +95,12 @@ impl Vitals {
     }
 }
 
-/// The size that the data may reach on this server. Only release 0.5 reads it, during a rolling upgrade: without it, that
-/// release would assume unlimited memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The size of the data, and how far it may grow on this server. It matters only during a rolling upgrade: release 0.5 has no
+/// capacity, and takes a missing report for unlimited memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemoryReport {
     pub(crate) data_max: i64,
+    pub(crate) data_size: i64,
 }
 
 /// One server's view of its link to a peer.

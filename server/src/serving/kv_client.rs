@@ -147,7 +147,8 @@ impl KvClient {
         let bytes = growth::of_kv_request(&write.request).saturating_add(copied_bytes);
         let guard = &self.server.capacity;
         write.growth_bytes = bytes;
-        write.window_share = match guard.try_enter(bytes) {
+        write.window_share = match guard.try_enter(bytes, || self.purpose_of(&write.request, bytes))
+        {
             Some(share) => share,
             None => Box::pin(tokio::time::timeout(PATIENCE, guard.enter(bytes)))
                 .await

@@ -23,10 +23,11 @@ pub fn capacity_within(limit: u64) -> u64 {
     (limit - FIXED_BYTES_MAX.min(limit / 4)) / 2
 }
 
-/// The inverse of [`capacity_within`].
-pub(crate) fn limit_for(capacity: u64) -> u64 {
+/// Estimates the stored bytes at which a server with this capacity from its memory would measure that it is full.
+pub(crate) fn fullest_bytes(capacity: u64) -> u64 {
     let bytes = capacity.saturating_mul(2);
-    bytes.saturating_add(FIXED_BYTES_MAX.min(bytes / 3))
+    let limit = bytes.saturating_add(FIXED_BYTES_MAX.min(bytes / 3));
+    (limit - reserve_bytes(limit)) / 8 * 7
 }
 
 /// The data is too large for this server. All sizes are in bytes.

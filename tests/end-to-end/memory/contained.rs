@@ -586,3 +586,19 @@ fn undo_finishes_although_its_source_is_purged_after_its_first_write() {
     let restored = session.ask(&exists("/app", false)).stat().unwrap();
     assert_eq!(usize::try_from(restored.num_children).unwrap(), COUNT);
 }
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
+fn pipelined_large_writes_of_many_clients_stay_within_the_limit() {
+    let mut scene = Contained::start(&[LIMIT_BYTES / 2], &[]);
+    flood(&mut scene.session(1), "/data", 100_000);
+    let writes = vec![set_data("/missing", &vec![1; 900_000], -1); 3];
+    let sessions = Vec::from_iter((0..100).map(|_| scene.session(1)));
+    std::thread::scope(|scope| {
+        for mut session in sessions {
+            let writes = &writes;
+            scope.spawn(move || session.ask_all(writes));
+        }
+    });
+    scene.ensemble.check_running().unwrap();
+}

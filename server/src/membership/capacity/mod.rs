@@ -16,7 +16,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::system::memory::capacity_within;
+use crate::system::memory::{capacity_within, fullest_bytes};
 
 /// A disk holds the newest snapshot, the next one, and the log between and during them.
 const DISK_BYTES_PER_BYTE: u64 = 4;
@@ -123,8 +123,8 @@ pub(crate) struct Report {
 pub(crate) struct Table {
     own: u64,
     pub(crate) report: Report,
-    /// The members that run release 0.5, which has no capacity.
-    older: BTreeSet<u64>,
+    /// The members that run release 0.5, which has no capacity, and the size at which each last expected to be full.
+    older: BTreeMap<u64, u64>,
     crowded: BTreeSet<u64>,
 }
 
@@ -133,7 +133,7 @@ impl Table {
         Self {
             own,
             report: Report::default(),
-            older: BTreeSet::new(),
+            older: BTreeMap::new(),
             crowded: BTreeSet::new(),
         }
     }
@@ -146,7 +146,7 @@ impl Table {
     pub(crate) fn merge(&mut self, report: &Report, overrules: bool) {
         self.report.is_enforced |= report.is_enforced;
         for (server, capacity) in &report.members {
-            if *server != self.own && !self.older.contains(server) {
+            if *server != self.own && !self.older.contains_key(server) {
                 let known = self.report.members.entry(*server).or_insert(*capacity);
                 if overrules {
                     *known = *capacity;
@@ -165,7 +165,7 @@ impl Table {
     ) {
         self.crowded.remove(&server);
         let Some(report) = report else {
-            self.older.insert(server);
+            self.older.insert(server, u64::MAX);
             self.report.members.remove(&server);
             return;
         };
@@ -178,12 +178,17 @@ impl Table {
         }
     }
 
+    /// Notes how far the data may grow on `server`, if that runs release 0.5.
+    pub(crate) fn on_older_room(&mut self, server: u64, bytes: u64) {
+        self.older.entry(server).and_modify(|it| *it = bytes);
+    }
+
     /// Forgets former members.
     pub(crate) fn retain(&mut self, peers: &BTreeSet<u64>) {
         let own = self.own;
         let members = &mut self.report.members;
         members.retain(|server, _| *server == own || peers.contains(server));
-        self.older.retain(|server| peers.contains(server));
+        self.older.retain(|server, _| peers.contains(server));
         self.crowded.retain(|server| peers.contains(server));
     }
 
@@ -194,11 +199,17 @@ impl Table {
         smallest.or_else(|| self.limit_of(self.own))
     }
 
-    /// Returns the capacity that the memory of a majority of the `voters` gives, if that is known to limit them.
-    pub(crate) fn memory_of_quorum(&self, voters: &BTreeSet<u64>) -> Option<u64> {
-        let known = voters.iter().filter_map(|it| self.report.members.get(it));
-        let by_memory = known.filter(|it| it.source == Source::Memory);
-        let mut sizes = Vec::from_iter(by_memory.map(|it| it.bytes));
+    /// Returns the size beyond which the data would overfill so many smaller `voters` that no quorum is left. It limits the data
+    /// while no capacity is enforced. Voters that are as large as this server are covered by its own measurements.
+    pub(crate) fn quorum_bytes_max(&self, voters: &BTreeSet<u64>) -> Option<u64> {
+        let own = self.bytes_of(self.own);
+        let size_of = |server: &u64| {
+            let known = self.report.members.get(server);
+            let smaller = known.filter(|it| it.source == Source::Memory && it.bytes < own / 8 * 7);
+            let estimate = smaller.map(|it| fullest_bytes(it.bytes));
+            estimate.or(self.older.get(server).copied())
+        };
+        let mut sizes = Vec::from_iter(voters.iter().filter_map(size_of));
         sizes.sort_unstable();
         sizes.get(voters.len().checked_sub(1)? / 2).copied()
     }
@@ -227,7 +238,7 @@ impl Table {
             && self.crowded.is_empty();
         let begins = !voters.is_empty() && (fits || voters.iter().all(is_set));
         self.report.is_enforced =
-            (self.report.is_enforced || begins) && self.older.is_disjoint(voters);
+            (self.report.is_enforced || begins) && !self.older.keys().any(|it| voters.contains(it));
     }
 
     /// Returns why `server` must not become a voter yet, if its vote would leave the ensemble without room even for locks.
@@ -239,7 +250,7 @@ impl Table {
     ) -> Option<Objection> {
         let ensemble = self.limit(voters).filter(|_| self.report.is_enforced)?;
         let needed = stored.min(ensemble.capacity.bytes);
-        if voters.contains(&server) || self.older.contains(&server) {
+        if voters.contains(&server) || self.older.contains_key(&server) {
             return None;
         }
         let Some(limit) = self.limit_of(server) else {

@@ -60,11 +60,16 @@ fn the_smallest_voter_sets_the_limit_but_an_observer_does_not() {
 }
 
 #[test]
-fn a_quorum_has_the_memory_of_its_smallest_member() {
-    let of = |mibs: &[u64]| table(mibs).memory_of_quorum(&voters()).map(|it| it / MIB);
-    assert_eq!(of(&[500, 100, 300]), Some(300));
-    assert_eq!(of(&[500, 100]), Some(500));
-    assert_eq!(of(&[500]), None);
+fn without_enforcement_the_data_must_fit_a_quorum() {
+    let mib = |table: &Table| table.quorum_bytes_max(&voters()).map(|it| it / MIB);
+    assert_eq!(mib(&table(&[224, 24, 48])), Some(89));
+    assert_eq!(mib(&table(&[224, 48, 224])), None);
+    let mut mixed = table(&[224]);
+    for (server, room) in [(2, 70), (3, 80)] {
+        mixed.on_status(server, None, true, false);
+        mixed.on_older_room(server, room * MIB);
+    }
+    assert_eq!(mib(&mixed), Some(80));
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //!
 //! This server may lag, and its peers admit writes too. So each server has a *window* for the bytes that it has admitted and not
 //! yet applied, and further writes wait for it before they are checked. However far a server lags, the data then exceeds the
-//! capacity by at most the sum of the windows: a quarter of the reserve, or one request per server.
+//! capacity by at most the sum of the windows: half of the reserve, or one request per server.
 
 mod allowance;
 pub(crate) mod growth;
@@ -84,7 +84,7 @@ impl Rule {
     }
 
     fn window_bytes(self, servers: u64) -> u64 {
-        (self.limit.capacity.reserve_bytes() / 4 / servers.max(1)).max(WINDOW_BYTES_MIN)
+        (self.limit.capacity.reserve_bytes() / 2 / servers.max(1)).max(WINDOW_BYTES_MIN)
     }
 
     /// `purpose` is called only if there is no room for data.
@@ -163,13 +163,18 @@ impl CapacityGuard {
         needs_window(bytes).then(|| units().min(WINDOW_UNITS))
     }
 
-    /// Returns `None` if a write that adds `bytes` has to wait.
-    pub(crate) fn try_enter(&self, bytes: u64) -> Option<WindowShare> {
+    /// Returns `None` if a write that adds `bytes` has to wait. One that only replaces data never has to; `purpose` is called only
+    /// if the window is full.
+    pub(crate) fn try_enter(
+        &self,
+        bytes: u64,
+        purpose: impl FnOnce() -> Purpose,
+    ) -> Option<WindowShare> {
         let Some(units) = self.units(bytes) else {
             return Some(None);
         };
-        let share = Arc::clone(&self.window).try_acquire_many_owned(units);
-        share.ok().map(Some)
+        let share = Arc::clone(&self.window).try_acquire_many_owned(units).ok();
+        (share.is_some() || purpose() <= Purpose::Renewal).then_some(share)
     }
 
     /// Waits until the window has room for a write that adds `bytes`. Cancel safe.

@@ -70,12 +70,15 @@ fn a_capacity_that_falls_below_the_data_leaves_a_reserve_that_does_not_creep() {
 }
 
 #[test]
-fn bulk_writes_wait_for_the_window_and_small_ones_do_not() {
+fn bulk_writes_wait_for_the_window_but_small_ones_and_overwrites_do_not() {
     let guard = CapacityGuard::default();
     guard.set(Some(limit(800)), 0, 5);
-    let shares = Vec::from_iter(std::iter::from_fn(|| guard.try_enter(MIB - 8)));
-    assert_eq!(shares.len(), 5);
-    assert!(guard.try_enter(200).is_some());
+    let shares = Vec::from_iter(std::iter::from_fn(|| {
+        guard.try_enter(MIB - 16, || Purpose::Data)
+    }));
+    assert_eq!(shares.len(), 10);
+    assert!(guard.try_enter(200, || Purpose::Data).is_some());
+    assert!(guard.try_enter(MIB, || Purpose::Overwrite).is_some());
     let mut oversized = Box::pin(guard.enter(100 * MIB));
     assert!(oversized.as_mut().now_or_never().is_none());
     drop(shares);

@@ -14,7 +14,7 @@ use crate::health::vitals::MemoryReport;
 use crate::replica::defragmentation::Defragmenter;
 use crate::replica::{CONTENDER_BYTES, CONTENDERS_KEPT, Replica};
 use crate::serving::node::Node;
-use crate::system::memory::{LIMIT_INTERVAL, Meter, data_space_bytes, limit_for, reserve_bytes};
+use crate::system::memory::{LIMIT_INTERVAL, Meter, data_space_bytes};
 use crate::system::ticks::tick;
 
 /// The pause between measurements is the time in which this rate would use up the headroom.
@@ -108,7 +108,14 @@ impl Monitor<'_> {
                 .as_ref()
                 .map_or(reading.limit, Meter::planning_limit_bytes);
             server.backstop.set_limit(limit);
-            own.data -= self.lead_over_quorum(limit);
+            // Before the peers count, so that their own reports do not come back to them.
+            let data_size = signed(reading.footprint.total_bytes());
+            let data_max = data_size + own.data;
+            *server.health.memory.lock() = Some(MemoryReport {
+                data_max,
+                data_size,
+            });
+            own.data = own.data.min(self.quorum_bytes_max() - data_size);
             own.watches = own.watches.min(self.watch_room(reading));
             *server.replica.affordable.failure.lock() = overfilling.check(reading, own, limit);
             self.act_on(reading, own);
@@ -126,21 +133,11 @@ impl Monitor<'_> {
         }
     }
 
-    /// Returns how much more data this server can hold than a quorum, while no capacity is enforced. Growth beyond what a quorum
-    /// can hold would make those servers exit.
-    fn lead_over_quorum(&self, own_limit: u64) -> i64 {
-        if self.server.capacity.capacity_bytes() < u64::MAX {
-            return 0;
-        }
+    fn quorum_bytes_max(&self) -> i64 {
         let voters = self.server.consensus.raft.view().voters();
-        let capacity = self
-            .server
-            .membership
-            .capacities
-            .borrow()
-            .memory_of_quorum(&voters);
-        let usable = |limit: u64| signed(limit - reserve_bytes(limit));
-        capacity.map_or(0, |it| (usable(own_limit) - usable(limit_for(it))).max(0))
+        let table = self.server.membership.capacities.borrow();
+        let bytes = (!table.report.is_enforced).then(|| table.quorum_bytes_max(&voters));
+        signed(bytes.flatten().unwrap_or(u64::MAX))
     }
 
     /// Returns the headroom for watches that leaves room for the data to grow to the enforced capacity. Otherwise writes through
@@ -170,8 +167,6 @@ impl Monitor<'_> {
             .replica
             .extensions()
             .set_free_bytes(server.free_bytes());
-        let data_max = signed(reading.footprint.total_bytes()) + own.data;
-        *server.health.memory.lock() = Some(MemoryReport { data_max });
     }
 
     /// Lets the lock index use the memory that is measured to be free, once the server serves, and drops it when that is gone.
@@ -256,7 +251,8 @@ fn limit_transient_memory(server: &Node, room_bytes: i64) {
         .extensions()
         .set_affordable_answer(share(6, 4 << 20));
     // A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
-    let window = in_memory(server.capacity.window_bytes());
+    // Twice the window, because small writes and overwrites pass that by.
+    let window = in_memory(server.capacity.window_bytes().saturating_mul(2));
     server
         .proposal_budget
         .set_affordable_bytes(share(32, 2 << 20).min(window));

@@ -40,6 +40,10 @@ impl Connection {
                     .ask(&self.shared.buffer_budget.queue, bytes);
             }
         }
+        // Nothing more is read before its turn, so the start of a request must not keep the buffer of the one before it.
+        if self.reservation.waits() && self.buffer_bytes > SMALL_BYTES.max(self.input.len()) {
+            (self.input, self.buffer_bytes) = (BytesMut::from(&self.input[..]), self.input.len());
+        }
         let inner = self.outbox.lock();
         // Writes in flight are in the proposal budget, and have no bytes here.
         let parked = inner

@@ -111,7 +111,7 @@ impl Connection {
         let bytes = growth_of(&write.command.action, request_bytes);
         if self.is_too_early_for_window(bytes) {
             write.stage = Stage::AwaitsEarlierResponses;
-        } else if let Some(share) = server.capacity.try_enter(bytes) {
+        } else if let Some(share) = self.try_enter_window(&write.command.action, request_bytes) {
             return self.propose_if_it_fits(request, write.command.action, request_bytes, share);
         } else {
             let entered = tasks::spawn(async move {

@@ -6,7 +6,8 @@ use quorate_state::{Action, State};
 use super::super::core::Received;
 use super::Connection;
 use crate::replica::outbox::Disconnect;
-use crate::serving::capacity::{WindowShare, growth, needs_window};
+use crate::serving::capacity::growth::{self, Purpose};
+use crate::serving::capacity::{WindowShare, needs_window};
 
 /// Returns the bytes that `action` may add to the stored data.
 pub(super) fn growth_of(action: &Action, request_bytes: usize) -> u64 {
@@ -44,20 +45,35 @@ impl Connection {
         self.propose_write(received, op, action, request_bytes)
     }
 
+    /// Returns `None` if the write has to wait for the window.
+    pub(super) fn try_enter_window(
+        &self,
+        action: &Action,
+        request_bytes: usize,
+    ) -> Option<WindowShare> {
+        let bytes = growth_of(action, request_bytes);
+        let purpose = || self.purpose_of(action, (request_bytes, bytes));
+        self.shared.server.capacity.try_enter(bytes, purpose)
+    }
+
     fn has_room_for(&self, action: &Action, request_bytes: usize) -> bool {
-        let Action::Write { session, write, .. } = action else {
-            return true;
-        };
         let (server, bytes) = (&self.shared.server, growth_of(action, request_bytes));
-        if server.rations_writes() {
+        if let Action::Write { write, .. } = action
+            && server.rations_writes()
+        {
             let released = |state: &State| growth::released_by(write, state);
             self.allowance.credit(server.replica.inspect(released));
         }
-        let purpose = || {
-            server.replica.inspect(|state| {
-                growth::purpose_of_write(write, (request_bytes, bytes), *session, state)
-            })
-        };
+        let purpose = || self.purpose_of(action, (request_bytes, bytes));
         server.claim_growth(bytes, &self.allowance, purpose).is_ok()
+    }
+
+    /// `sizes` are those of the request and of its growth.
+    fn purpose_of(&self, action: &Action, sizes: (usize, u64)) -> Purpose {
+        let Action::Write { session, write, .. } = action else {
+            return Purpose::Exempt;
+        };
+        let purpose = |state: &State| growth::purpose_of_write(write, sizes, *session, state);
+        self.shared.server.replica.inspect(purpose)
     }
 }

@@ -124,7 +124,7 @@ impl Connection {
                     let is_held = is_write && received.bytes > entry_point(op).replicated_bytes_max
                         || self.forbidden(&action).is_some()
                         || self.is_too_early_for_window(bytes);
-                    let enter = || self.shared.server.capacity.try_enter(bytes);
+                    let enter = || self.try_enter_window(&action, payload_bytes);
                     let Some(share) = (!is_held).then(enter).flatten() else {
                         self.hold_large_write(received, op, action);
                         continue;

@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 const MIB: u64 = 1 << 20;
 const CAPACITY_BYTES: u64 = 8 * MIB;
-/// Three windows of the smallest size. Values of this size are not rounded up by more than the windows' estimate adds.
-const OVERSHOOT_BYTES_MAX: u64 = 3 * MIB + 3 * MIB / 50;
+/// The windows together have half of the smallest reserve. The allocator's rounding adds less than 2% to values of this size.
+const OVERSHOOT_BYTES_MAX: u64 = 4 * MIB + 4 * MIB / 50;
 const VALUE_BYTES: usize = 65_000;
 /// Their first writes alone would exceed the windows.
 const CLIENTS_PER_SERVER: u64 = 40;
