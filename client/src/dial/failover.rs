@@ -23,6 +23,7 @@ use crate::connect_string::Host;
 /// A response to `srvr` has about 300 bytes.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 /// The probes of a round if there is only one address. A balancer may send any of them to the silent server.
+/// A round after an odd number of moves has one more, so that a round robin cannot return the client there twice in a row.
 const BALANCED_PROBES: usize = 3;
 
 /// The index of a host, and one of its addresses.
@@ -118,7 +119,8 @@ impl Dialer {
     ) {
         let host = &host;
         if self.is_only_address(host, address).await {
-            let probes = (0..BALANCED_PROBES).map(|_| self.until_serving(host, address, pause));
+            let count = BALANCED_PROBES + usize::from(self.silence.lock().has_odd_moves());
+            let probes = (0..count).map(|_| self.until_serving(host, address, pause));
             let found = match first(probes).await {
                 Probed::Standalone => Answers::Current,
                 _ => Answers::Other((0, address)),

@@ -57,6 +57,10 @@ impl Silence {
         self.moves = 0;
     }
 
+    pub(super) fn has_odd_moves(&self) -> bool {
+        self.moves % 2 == 1
+    }
+
     pub(super) fn observe<T>(
         &mut self,
         at: Instant,
