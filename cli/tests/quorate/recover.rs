@@ -73,7 +73,11 @@ fn an_ensemble_that_was_recovered_has_all_there_was_and_goes_on_with_its_session
     assert_eq!(done["found"]["sessions"], 1);
     assert_eq!(done["found"]["end"]["kind"], "whole");
     let aside = PathBuf::from(done["renewed"]["old_data_dir"].as_str().expect("a path"));
-    for (path, contents) in &old {
+    // That file is no data: it names its ensemble, and the new one replaces it.
+    for (path, contents) in old
+        .iter()
+        .filter(|(path, _)| !path.ends_with("capacity.json"))
+    {
         let name = path.file_name().expect("a name");
         assert!(fs::read(aside.join(name)).expect("it is there") == *contents);
     }
