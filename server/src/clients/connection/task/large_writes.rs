@@ -88,12 +88,16 @@ impl Connection {
     }
 
     pub(super) fn hold_large_write(&mut self, received: Received, op: OpCode, action: Action) {
+        self.hold((received, op), action, Stage::Unchecked);
+    }
+
+    fn hold(&mut self, (received, op): (Received, OpCode), action: Action, stage: Stage) {
         let consensus = &self.shared.server.consensus;
         self.large_write = Some(Box::new(LargeWrite {
             received,
             op,
             command: consensus.new_command(self.outbox.number(), self.sequence, action),
-            stage: Stage::Unchecked,
+            stage,
         }));
     }
 
@@ -104,26 +108,29 @@ impl Connection {
             && !self.outbox.lock().pending.holds_writes()
     }
 
-    /// Proposes a write that was checked, unless it has to wait for its share of the window.
-    fn enter_window(&mut self, mut write: Box<LargeWrite>) -> Result<(), Disconnect> {
-        let server = Arc::clone(&self.shared.server);
-        let (request, request_bytes) = ((write.received, write.op), write.received.bytes);
-        let bytes = growth_of(&write.command.action, request_bytes);
-        if self.is_too_early_for_window(bytes) {
-            write.stage = Stage::AwaitsEarlierResponses;
-        } else if let Some(share) = self.try_enter_window(&write.command.action, request_bytes) {
-            return self.propose_if_it_fits(request, write.command.action, request_bytes, share);
+    /// Proposes a write, unless it has to wait for its share of the window. That wait leads to no check against the state.
+    pub(super) fn enter_window(
+        &mut self,
+        request: (Received, OpCode),
+        action: Action,
+        request_bytes: usize,
+    ) -> Result<(), Disconnect> {
+        let bytes = growth_of(&action, request_bytes);
+        let stage = if self.is_too_early_for_window(bytes) {
+            Stage::AwaitsEarlierResponses
+        } else if let Some(share) = self.try_enter_window(&action, request_bytes) {
+            return self.propose_if_it_fits(request, action, request_bytes, share);
         } else {
-            let entered = tasks::spawn(async move {
+            let server = Arc::clone(&self.shared.server);
+            Stage::AwaitsWindow(AbortOnDropHandle::new(tasks::spawn(async move {
                 tokio::select! {
                     biased;
                     share = server.capacity.enter(bytes) => Some(share),
                     () = server.readiness.until_request_is_overdue() => None,
                 }
-            });
-            write.stage = Stage::AwaitsWindow(AbortOnDropHandle::new(entered));
-        }
-        self.large_write = Some(write);
+            })))
+        };
+        self.hold(request, action, stage);
         Ok(())
     }
 
@@ -135,7 +142,10 @@ impl Connection {
         let server = Arc::clone(&self.shared.server);
         let must_wait = match write.stage {
             Stage::InWindow(None) => return Err(Disconnect::NoQuorum),
-            Stage::AwaitsEarlierResponses => self.outbox.lock().pending.holds_writes(),
+            Stage::AwaitsEarlierResponses => {
+                let (request, bytes) = ((write.received, write.op), write.received.bytes);
+                return self.enter_window(request, write.command.action, bytes);
+            }
             Stage::InWindow(Some(share)) => {
                 let (request, bytes) = ((write.received, write.op), write.received.bytes);
                 return self.propose_if_it_fits(request, write.command.action, bytes, share);
@@ -158,7 +168,7 @@ impl Connection {
             Action::Write { write, .. } => forbidden.as_ref().map(|it| it.reply(write)),
             _ => None,
         }) else {
-            return self.enter_window(write);
+            return self.enter_window((received, op), write.command.action, received.bytes);
         };
         write.stage = match write.stage {
             Stage::CaughtUp => {

@@ -13,7 +13,6 @@ use super::super::attempts;
 use super::super::core::{Attempt, Room, Routed, Step};
 use super::super::gate::{self};
 use super::super::handshake::{self, Opening};
-use super::memory::growth_of;
 use super::{Connection, READS_OF_A_WRITER_MAX};
 use crate::admin::four_letter::{self, Word};
 use crate::admin::visitor::Visitor;
@@ -120,16 +119,13 @@ impl Connection {
                     if self.shared.server.replica.extensions().has_advances() {
                         action.enable_advances();
                     }
-                    let bytes = growth_of(&action, payload_bytes);
-                    let is_held = is_write && received.bytes > entry_point(op).replicated_bytes_max
+                    if is_write && received.bytes > entry_point(op).replicated_bytes_max
                         || self.forbidden(&action).is_some()
-                        || self.is_too_early_for_window(bytes);
-                    let enter = || self.try_enter_window(&action, payload_bytes);
-                    let Some(share) = (!is_held).then(enter).flatten() else {
+                    {
                         self.hold_large_write(received, op, action);
                         continue;
-                    };
-                    self.propose_if_it_fits((received, op), action, payload_bytes, share)
+                    }
+                    self.enter_window((received, op), action, payload_bytes)
                 }
                 Step::Confirm {
                     session,
