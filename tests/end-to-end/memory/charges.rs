@@ -227,7 +227,7 @@ fn keys_of_one_lease() {
         ..put(n, 24, 13)
     };
     assert_stored(&scene, 30_000, TOMBSTONE_BYTES, |numbers| {
-        scene.put_all(numbers, leased)
+        scene.put_all(numbers, leased);
     });
 }
 

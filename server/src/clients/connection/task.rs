@@ -250,7 +250,11 @@ impl Connection {
                             self.announce_identities();
                         }
                         self.on_read(bytes);
-                        if !self.gate.is_drained && self.core.has_request(&self.input) {
+                        // The buffer of a reserved request is full, and a further read would double it.
+                        if !self.gate.is_drained
+                            && !self.reservation.has_room()
+                            && self.core.has_request(&self.input)
+                        {
                             self.probe_backlog(reader);
                         }
                     }

@@ -1,4 +1,4 @@
-//! Admits writes by the ensemble's [capacity](crate::membership::capacity), before they are proposed.
+//! Admits writes by the ensemble's capacity (`membership::capacity`), before they are proposed.
 //!
 //! A write that adds data is rejected if the data that this server has applied is at the capacity. Locks, leases and sessions
 //! continue in a *reserve* beyond it.

@@ -87,7 +87,8 @@ impl Connection {
             return GREETING_READ_BYTES;
         }
         let announced = self.core.announced_request(&self.input);
-        match announced.filter(|_| self.reservation.has_room() && !self.is_long) {
+        // Exactly the reserved request, because any further capacity would be filled with the next one.
+        match announced.filter(|_| self.reservation.has_room()) {
             Some(bytes) => bytes.saturating_sub(self.input.len()).max(1),
             None if self.shared.is_short_of_buffers() && !self.reservation.has_room() => {
                 self.read_bytes.min(SMALL_BYTES / 2)

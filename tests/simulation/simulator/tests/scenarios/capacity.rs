@@ -30,7 +30,8 @@ async fn restart_with(ensemble: &mut Ensemble, id: u64, capacity_bytes: u64) {
 }
 
 fn stored_bytes(ensemble: &Ensemble, id: u64) -> u64 {
-    ensemble.server(id).unwrap().node().stored_bytes()
+    let server = ensemble.server(id).expect("the server is running");
+    server.node().stored_bytes()
 }
 
 /// Creates znodes through server `id` until one is rejected.
