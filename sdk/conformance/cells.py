@@ -324,11 +324,12 @@ def waiter_that_gives_up_after_a_lost_response(cell):
     link.lose_response(MULTI, containing=b"-lock-")
     # On ZooKeeper, the first rounds may end before the session is confirmed.
     waiter = cell.start("wait", link=link, rounds=60)
-    while not link.has_lost.is_set():
-        waiter.expect("result busy", "result unavailable")
+    # That round lasts a session timeout, after which its znodes may have expired.
+    assert link.has_lost.wait(LIMIT_S)
     orphan = set(cell.children()) - set(znodes)
     assert len(orphan) == 2
-    waiter.expect("result unavailable")
+    while waiter.expect("result busy", "result unavailable") == "result busy":
+        pass
     link.heal()
     wait_until(lambda: not orphan & set(cell.children()), "the orphan to be deleted")
 
@@ -469,7 +470,10 @@ def shared_job(cell):
             # The CLI fails if its period ends while it waits.
             assert done.returncode == 0 or (seconds == 2 and done.returncode in (124, 125)), done
         for driver in filter(None, runners):
-            driver.expect("job period ok ran", "job period ok skipped")
+            # So do the libraries, whose wait is limited to the interval.
+            event = driver.events.get(timeout=LIMIT_S)
+            has_timed_out = seconds == 2 and event.startswith("job period failed")
+            assert has_timed_out or event in ("job period ok ran", "job period ok skipped"), event
         return [it.split()[1] for it in log.read_text().splitlines()[before:]]
 
     everyone, decade_s = [*drivers, None], 3650 * 86400
