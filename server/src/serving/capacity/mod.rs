@@ -5,7 +5,8 @@
 //!
 //! This server may lag, and its peers admit writes too. So each server has a *window* for the bytes that it has admitted and not
 //! yet applied, and further writes wait for it before they are checked. However far a server lags, the data then exceeds the
-//! capacity by at most the sum of the windows: half of the reserve, or one request per server.
+//! capacity by at most the sum of the windows: half of the reserve, or one request per server. Small writes, overwrites and
+//! renewals bypass the window and add to that; only the proposal budget bounds them.
 
 mod allowance;
 pub(crate) mod growth;

@@ -1,4 +1,4 @@
-//! The tasks that measure the process's memory and act on it. Peers learn nothing of these measurements.
+//! The tasks that measure the process's memory and act on it. Only peers of release 0.5 use these measurements.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
