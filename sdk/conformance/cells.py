@@ -5,14 +5,13 @@ A driver's work reports the stop signal and then waits, so a scenario decides ho
 
 import queue
 import signal
-import subprocess
 import time
 
 from holders import IMPLEMENTATIONS, LIBRARIES, Overlap
 from proxy import LIST, MULTI, PING, SYNC
 from servers import LIMIT_S, wait_until
 
-from tests.support.product import ENVIRONMENT, QUORATE
+from tests.support.product import ENVIRONMENT, QUORATE, spawn
 
 # For scenarios that wait for a deadline. All others use 40 s, and expect the signal before any deadline could send it.
 SHORT_S, PROMPT_S = 12, 15
@@ -318,20 +317,22 @@ def try_with_a_stale_list(cell):
 
 @cell_for(LIBRARIES)
 def waiter_that_gives_up_after_a_lost_response(cell):
+    """The library deletes znodes whose names it never learnt. Their session is kept alive, so they cannot expire."""
     cell.hold(implementation="go")
     znodes = cell.children()
     link = cell.link()
     link.lose_response(MULTI, containing=b"-lock-")
-    # On ZooKeeper, the first rounds may end before the session is confirmed.
-    waiter = cell.start("wait", link=link, rounds=60)
-    # That round lasts a session timeout, after which its znodes may have expired.
+    # On ZooKeeper, the first rounds may end before the session is confirmed, and create nothing.
+    waiter = cell.start("wait", link=link, timeout_s=2 * SHORT_S, rounds=60)
     assert link.has_lost.wait(LIMIT_S)
-    orphan = set(cell.children()) - set(znodes)
-    assert len(orphan) == 2
+    link.keep_session(proof := f"{cell.path}-session")
     while waiter.expect("result busy", "result unavailable") == "result busy":
         pass
+    orphan = set(cell.children()) - set(znodes)
+    assert len(orphan) == 2
     link.heal()
     wait_until(lambda: not orphan & set(cell.children()), "the orphan to be deleted")
+    assert cell.admin.exists(proof), "the orphan has ended with its session"
 
 
 @every
@@ -453,39 +454,45 @@ def one_lock_with_plain_curator(cell):
 
 @cell_for(["all"])
 def shared_job(cell):
-    """Each implementation runs a period that all others then skip. When all fire together, no period runs twice."""
+    """Each implementation runs a period that all others then skip. When all queue for a period, exactly one runs it."""
     log = cell.witness.with_suffix(".periods")
     log.touch()
     drivers = [cell.start(implementation=it, rounds=0) for it in ("python", "go", "java", "rust")]
 
-    def fire(runners, path, seconds):
-        """Returns the period of each run that these runners make. None stands for the CLI."""
-        before = len(log.read_text().splitlines())
+    def fire(runners, seconds):
+        """Starts one attempt in each runner. None stands for the CLI, whose process is returned."""
         for driver in filter(None, runners):
-            driver.tell(f"period {path} {seconds}")
+            driver.tell(f"period {cell.path} {seconds}")
         if None in runners:
-            words = [QUORATE, "lock", path, f"--every={seconds}s", "--server", ",".join(cell.servers.addresses)]
+            words = [QUORATE, "lock", cell.path, f"--every={seconds}s", "--server", ",".join(cell.servers.addresses)]
             words += ["--", "sh", "-c", 'echo "cli $QUORATE_PERIOD" >> "$0"', log]
-            done = subprocess.run(words, env=ENVIRONMENT | {"TZ": "UTC"}, timeout=LIMIT_S, check=False)
-            # The CLI fails if its period ends while it waits.
-            assert done.returncode == 0 or (seconds == 2 and done.returncode in (124, 125)), done
-        for driver in filter(None, runners):
-            # So do the libraries, whose wait is limited to the interval.
-            event = driver.events.get(timeout=LIMIT_S)
-            has_timed_out = seconds == 2 and event.startswith("job period failed")
-            assert has_timed_out or event in ("job period ok ran", "job period ok skipped"), event
-        return [it.split()[1] for it in log.read_text().splitlines()[before:]]
+            return spawn(cell.cleanup, words, cell.directory / "cli.log", env=ENVIRONMENT | {"TZ": "UTC"})
+        return None
 
-    everyone, decade_s = [*drivers, None], 3650 * 86400
-    for number, first in enumerate(everyone):
-        assert len(fire([first], f"{cell.path}/{number}", decade_s)) == 1
-        assert fire(everyone, f"{cell.path}/{number}", decade_s) == []
-    periods, deadline = [], time.monotonic() + LIMIT_S
-    while len(periods) < 4:
-        assert time.monotonic() < deadline, f"only {periods} have run"
-        periods += fire(everyone, f"{cell.path}/short", 2)
-        time.sleep(0.5)
-    assert periods == sorted(set(periods)), periods
+    def runs(runners, cli):
+        """Returns the period of each new run, once the runners have ended. Their results must agree with the log."""
+        assert not cli or cli.wait(LIMIT_S) == 0
+        results = {it.identity: it.expect("job period ok ran", "job period ok skipped") for it in filter(None, runners)}
+        made = [it.split() for it in log.read_text().splitlines()]
+        log.write_text("")
+        assert [it for it in results if results[it].endswith("ran")] == [it for it, _ in made if it != "cli"], made
+        return [period for _, period in made]
+
+    # The interval is also the wait limit, so it must be long. With three quarters of the time since 1970, the current
+    # period is the second one, and starts at the interval's length. A longer interval therefore names a later period.
+    everyone, seconds = [*drivers, None], int(time.time()) * 3 // 4 // 86400 * 86400
+    for first in everyone:
+        seconds += 86400
+        assert runs([first], fire([first], seconds)) == [time.strftime("%Y-%m-%d", time.gmtime(seconds))]
+        assert runs(everyone, fire(everyone, seconds)) == []
+    for _ in everyone:
+        seconds += 1
+        # Behind the gate, all runners have found the period due before any of them can run it.
+        gate = cell.admin.create(f"{cell.path}/lock/gate-lock-", ephemeral=True, sequence=True)
+        cli = fire(everyone, seconds)
+        wait_until(lambda: len(cell.admin.get_children(f"{cell.path}/lock")) == 1 + 2 * len(everyone), "all to queue")
+        cell.admin.delete(gate)
+        assert runs(everyone, cli) == [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))]
 
 
 @cell_for(["all"])

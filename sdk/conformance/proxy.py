@@ -8,7 +8,7 @@ import threading
 import time
 
 LIST, MULTI, PING, SYNC = {8, 12}, {14}, {11}, {9}
-_CLOSE_SESSION = -11
+_CREATE, _CLOSE_SESSION = 1, -11
 
 
 def _frames(connection):
@@ -78,13 +78,39 @@ class Link:
     def close_session(self):
         """Takes over the client's session and ends it."""
         self.cut()
-        with _dial(self._servers) as server:
-            _send(server, struct.pack(">iqiqi", 0, 0, 30_000, self.session, len(self._password)) + self._password)
-            responses = _frames(server)
-            next(responses)
+        server, responses = self._resume_session()
+        with server:
             _send(server, struct.pack(">ii", 1, _CLOSE_SESSION))
             next(responses, None)
         self.heal()
+
+    def keep_session(self, path):
+        """Takes over the session of a client that is cut off, and creates the ephemeral znode `path` in it.
+
+        The session then lives until this link is closed, unless the client resumes it.
+        """
+        server, responses = self._resume_session()
+        self._connections.append(server)
+        acl = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")
+        _send(
+            server, struct.pack(f">iii{len(path)}si", 1, _CREATE, len(path), path.encode(), 0) + acl + (1).to_bytes(4)
+        )
+        assert next(responses)[12:16] == bytes(4), f"cannot create {path}"
+
+        def ping():
+            with contextlib.suppress(OSError), server:
+                while True:
+                    _send(server, struct.pack(">ii", -2, *PING))
+                    time.sleep(1)
+
+        threading.Thread(target=ping, daemon=True).start()
+
+    def _resume_session(self):
+        server = _dial(self._servers)
+        _send(server, struct.pack(">iqiqi", 0, 0, 30_000, self.session, len(self._password)) + self._password)
+        responses = _frames(server)
+        next(responses)
+        return server, responses
 
     def close(self):
         _close(self._listener)
