@@ -21,10 +21,11 @@ type attempt struct {
 	// isLoop makes the attempt wait for the retry delay.
 	isLoop bool
 
-	hasStarted bool
-	record     jobRecord
-	// recorded receives the outcome of the result's write.
-	recorded chan error
+	hasStarted, hasSucceeded bool
+	record                   jobRecord
+	// recorded is closed when the result's write has ended, with writeErr.
+	recorded chan struct{}
+	writeErr error
 	// isRejected is true if the servers have refused that write for good.
 	isRejected bool
 }
@@ -47,6 +48,7 @@ func (a *attempt) run(ctx context.Context, limit time.Duration) error {
 		err := t.run(remaining, func(context.Context, int64) error { return a.hold(t) })
 		switch {
 		case a.hasStarted:
+			a.awaitRecord(t, begun, limit)
 			return a.conclude(err)
 		case !errors.Is(err, ErrStopped), ctx.Err() != nil, t.checkOuter() != nil:
 			return err
@@ -111,41 +113,48 @@ func (a *attempt) hold(t *tenure) (err error) {
 		return fmt.Errorf("cannot record the run of %s: %w", a.path, err)
 	}
 	begun.version = version
-	a.record, a.hasStarted, a.recorded = begun, true, make(chan error, 1)
+	a.record, a.hasStarted, a.recorded = begun, true, make(chan struct{})
 	err = errPanicked
 	defer func() { a.recordBeforeRelease(t, err) }()
 	return a.work(t.ctx, JobRun{Period: p.name, Attempt: begun.Attempt, Token: begun.Token})
 }
 
 // recordBeforeRelease leaves the write to the contender, which keeps its znode until then, however long an outage lasts.
-// So if the session survives, no other host repeats work that is done.
+// The write succeeds only if no other host has taken over, so it also counts after the lease has ended.
 func (a *attempt) recordBeforeRelease(t *tenure, err error) {
 	var wasStopped bool
 	t.locked(func() {
-		if t.check(); t.isLost {
-			err = cmp.Or(err, ErrLost)
-		}
+		t.check()
 		wasStopped = t.isSignalled || t.ctx.Err() == context.Canceled
 	})
+	a.hasSucceeded = err == nil
 	ended := a.record.ended(err, wasStopped, time.Since(a.record.Began))
 	t.beforeRelease = func() {
-		_, err := persist(context.Background(), t.session, func() (int32, error) { return a.write(t, ended) })
-		a.recorded <- err
+		_, a.writeErr = persist(context.Background(), t.session, func() (int32, error) { return a.write(t, ended) })
+		close(a.recorded)
+	}
+}
+
+// awaitRecord lets finished work wait through an outage as the call would for the lock, because the program may exit next.
+// Inside another lock, that would make the outer work overrun its lease.
+func (a *attempt) awaitRecord(t *tenure, begun time.Time, limit time.Duration) {
+	for a.hasSucceeded && !t.isNested() && t.caller.Err() == nil && time.Since(begun) < limit && !await(a.recorded, retryPause) {
 	}
 }
 
 // conclude adds the outcome of the result's write to the lock's result.
 func (a *attempt) conclude(result error) error {
-	select {
-	case err := <-a.recorded:
-		if a.isRejected = err != nil && !errors.Is(err, ErrLost); err == nil {
-			return result
-		}
-		return errors.Join(result, fmt.Errorf("cannot record the result of %s for %s, so that period may run again: %w", a.path, a.record.Period, err))
-	default:
+	switch {
+	case !isClosed(a.recorded):
 		return cmp.Or(result, fmt.Errorf("%w: the period %s of %s is done, but not recorded yet, so it may run again; retrying in the background",
 			ErrUnavailable, a.record.Period, a.path))
+	case a.writeErr != nil:
+		a.isRejected = !errors.Is(a.writeErr, ErrLost)
+		return errors.Join(result, fmt.Errorf("cannot record the result of %s for %s, so that period may run again: %w", a.path, a.record.Period, a.writeErr))
+	case a.hasSucceeded:
+		return nil
 	}
+	return result
 }
 
 // write stores the record, provided that the holder's znode exists, and returns its new version. It is safe to repeat.

@@ -25,7 +25,7 @@ type JobState string
 const (
 	// JobRunning means that the run is in progress, or that its process has died.
 	JobRunning JobState = "running"
-	// JobStopped means that the work returned an error after a stop signal, or may have lost its lock.
+	// JobStopped means that the work returned an error after a stop signal.
 	JobStopped JobState = "stopped"
 	JobFailed  JobState = "failed"
 	JobDone    JobState = "done"

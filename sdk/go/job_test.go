@@ -136,7 +136,9 @@ func TestAResultIsRecordedAfterAnOutageThatItsSessionSurvives(t *testing.T) {
 	t.Parallel()
 	link := quoratetest.Config{Servers: 1}.Start(t).Link()
 	job := NewPeriodicJob(mustConnect(t, WithServers(link.Servers...)), "/job")
-	ran, err := job.RunOnce(dueContext{background}, century, func(context.Context, JobRun) error { link.Cut(); return nil })
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	ran, err := job.RunOnce(dueContext{ctx}, century, func(context.Context, JobRun) error { link.Cut(); cancel(); return nil })
 	if !ran || !errors.Is(err, ErrUnavailable) {
 		t.Errorf("got %v, %v", ran, err)
 	}
@@ -147,6 +149,26 @@ func TestAResultIsRecordedAfterAnOutageThatItsSessionSurvives(t *testing.T) {
 	link.Heal()
 	check(t, <-again, nil)
 	checkStatus(t, job, JobDone, 1)
+}
+
+func TestWorkThatFinishesAfterItsLeaseIsDoneIfItsZnodeSurvives(t *testing.T) {
+	t.Parallel()
+	ensemble := quoratetest.Config{Servers: 1}.Start(t)
+	link, other := ensemble.Link(), connect(t, ensemble.Servers)
+	job := NewPeriodicJob(mustConnect(t, WithServers(link.Servers...), WithSessionTimeout(4*time.Second)), "/job", WithExitOnOverrun(false))
+	children := func() []string { names, _, _ := other.Children("/job/lock"); return names }
+	_, err := job.RunOnceFor(background, "1", func(context.Context, JobRun) error {
+		link.Cut()
+		defer link.Heal()
+		// A persistent znode stands for a session that the servers keep through their own outage.
+		holder := "/job/lock/" + slices.DeleteFunc(children(), isCompanion)[0]
+		_, err := other.Multi(&zk.DeleteRequest{Path: holder, Version: -1}, &zk.CreateRequest{Path: holder, Acl: zk.WorldACL(zk.PermAll)})
+		eventually(func() bool { return !slices.ContainsFunc(children(), isCompanion) })
+		return err
+	})
+	check(t, err, nil)
+	checkStatus(t, job, JobDone, 1)
+	eventually(func() bool { return len(children()) == 0 })
 }
 
 func TestAJobReportsAnOutageAfterItsInterval(t *testing.T) {

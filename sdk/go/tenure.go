@@ -245,11 +245,16 @@ func (t *tenure) end(err error) time.Duration {
 		return time.Second
 	}
 	until := ageEnd
-	if t.outer != nil || t.source != nil && !isClosed(t.source.ended) {
+	if t.isNested() {
 		// The outer work cannot obey its stop signal while it waits for this release.
 		until = ageStop
 	}
 	return time.Duration(max(0, until-t.session.age(t.grant.owner)) * float64(t.session.timeout()))
+}
+
+// isNested returns true if the work of another lock waits for this call.
+func (t *tenure) isNested() bool {
+	return t.outer != nil || t.source != nil && !isClosed(t.source.ended)
 }
 
 // isOfContext returns true if err only reports that ctx is done.

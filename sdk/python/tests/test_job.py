@@ -81,6 +81,24 @@ def test_a_result_is_recorded_after_a_reconnect(ensemble, dial, path):
     assert PeriodicJob(client, path).run_once("1", disconnect) and record(client, path)["state"] == "done"
 
 
+def test_work_that_finishes_after_its_lease_is_done_if_its_znode_survives(ensemble, client, dial, path):
+    link, lock = ensemble.link(), f"{path}/lock"
+    job = PeriodicJob(dial(link.connect, timeout=4), path, exit_on_overrun=False)
+
+    def work(_run):
+        link.cut()
+        # A persistent znode stands for a session that the servers keep through their own outage.
+        [holder], replacement = contenders(client, lock), client.transaction()
+        replacement.delete(f"{lock}/{holder}")
+        replacement.create(f"{lock}/{holder}")
+        replacement.commit()
+        wait_until(lambda: client.get_children(lock) == [holder])
+        link.heal()
+
+    assert job.run_once("1", work) and job.status().state == "done"
+    wait_for_children(client, lock, 0)
+
+
 def test_a_name_waits_through_an_outage_and_an_interval_gives_up(ensemble, client, dial, path, spawn):
     occupy(client, f"{path}-taken/lock")
     taken = spawn(PeriodicJob(client, f"{path}-taken").run_once, 1, never)

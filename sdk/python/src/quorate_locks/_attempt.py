@@ -1,15 +1,18 @@
 """One attempt at a job: take its lock, record the start, run the work, and record the result before the release.
 
 Both writes run on the client's loop. The second follows `Tenure.end`, so the work's threads and callbacks have ended,
-and a slow write is not an overrun.
+and a slow write is not an overrun. It is repeated through any outage, even after the lease has ended: the servers
+accept it only while the holder's znode exists, which proves that no other host has taken over.
 """
 
 import contextlib
+import math
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import UTC, datetime
 
 from kazoo import exceptions
 
+from . import _nesting
 from ._directory import Directory
 from ._errors import LockLost, Unavailable
 from ._hold import Hold
@@ -62,7 +65,8 @@ class Attempt:
         return self._tenure.stopped_by is not None
 
     def run(self, work: Callable[[JobRun], object], timeout: float | None) -> bool:
-        with self._unless_recorded(), Hold(self._tenure, timeout) as lease:
+        deadline = now() + (math.inf if timeout is None else timeout)
+        with self._defer_loss(), Hold(self._tenure, timeout) as lease:
             with lease.on_stop(self._decided.open):
                 self._start()
                 self._decided.wait(None)
@@ -71,15 +75,20 @@ class Attempt:
                 if isinstance(result, Awaitable):
                     self.error = TypeError("the work is asynchronous: use run_once_async or run_async")
                     raise self.error
+        while self._awaits_record(deadline):
+            self._tenure.left.wait(RETRY_S)
         return self._result()
 
     async def run_async(self, work: Callable[[AsyncJobRun], Awaitable[object]], timeout: float | None) -> bool:
-        with self._unless_recorded():
+        deadline = now() + (math.inf if timeout is None else timeout)
+        with self._defer_loss():
             async with Hold(self._tenure, timeout) as lease:
                 self._start()
                 await self._decided.wait_async(None)
                 if status := self._status(lease):
                     await work(AsyncJobRun(self._tenure, status))
+        while self._awaits_record(deadline):
+            await self._tenure.left.wait_async(RETRY_S)
         return self._result()
 
     def _start(self) -> None:
@@ -94,18 +103,28 @@ class Attempt:
         return self._record.last if self._record else None
 
     @contextlib.contextmanager
-    def _unless_recorded(self) -> Iterator[None]:
-        """The fenced write of the result proves that the lock outlasted the work, whatever happens to the release."""
+    def _defer_loss(self) -> Iterator[None]:
+        """If the work has run to its end, the fenced write of its result shows whether the lock has outlasted it."""
         try:
             yield
         except LockLost:
-            if not self._is_done:
+            if not self.has_started or self._tenure.failure:
                 raise
+
+    def _awaits_record(self, deadline: float) -> bool:
+        """Finished work waits for its record as the call would for the lock, because the program may exit next."""
+        tenure = self._tenure
+        is_pending = self.has_started and not (self._is_done or tenure.left.is_open)
+        return (
+            is_pending and now() < deadline and not (tenure.target.is_shut_down or _nesting.is_enclosing_endangered())
+        )
 
     def _result(self) -> bool:
         if self.has_started and not self._is_done:
-            message = f"the work of {self._path} has succeeded, but is not recorded as done and may run again"
-            raise self.error or Unavailable(f"{message}: no server is reachable")
+            if self._tenure.loss:
+                raise self._tenure.stop_error()
+            message = f"the work of {self._path} has succeeded, but is not recorded yet and may run again"
+            raise self.error or Unavailable(f"{message}: no server is reachable; retrying in the background")
         return self.has_started
 
     @property

@@ -210,7 +210,7 @@ class Tenure:
             self._share_sighting(error)
             # A leader's work is meant to end at the signal.
             self._is_cut_short = self.target.recipe == LOCK and self.is_signalled and self.stopping.was_seen
-            if self.loss or self._is_cut_short:
+            if self._is_cut_short:
                 self.failure = self.failure or self.reason
             if not self.cause:
                 if not self.has_begun:

@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeoutException;
+import java.util.function.Supplier;
 import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.KeeperException.Code;
 
@@ -12,6 +13,7 @@ import org.apache.zookeeper.KeeperException.Code;
 final class Acquisition {
     /** How long a waiter that gives up waits for the deletion of its znode, which then continues in the background. */
     private static final long WITHDRAWAL_NS = 1_000_000_000;
+    private static final CompletableFuture<?> NO_STEP = CompletableFuture.completedFuture(null);
 
     final Tenure tenure;
 
@@ -19,7 +21,7 @@ final class Acquisition {
     private final Session session;
     private final Wait wait;
     private final boolean mustComplete;
-    private Runnable beforeRelease = () -> { };
+    private Supplier<CompletableFuture<?>> beforeRelease = () -> NO_STEP;
     private String holder;
 
     /** If {@code mustComplete}, work that returns after it has seen the stop signal counts as stopped. */
@@ -35,8 +37,8 @@ final class Acquisition {
         tenure = new Tenure(target, session, wait::cancel);
     }
 
-    /** Sets a step that runs after the work and its tasks have ended, when the result is known. */
-    void beforeRelease(Runnable step) {
+    /** Sets a step that starts after the work and its tasks have ended. The znode stays until its future is complete. */
+    void beforeRelease(Supplier<CompletableFuture<?>> step) {
         beforeRelease = step;
     }
 
@@ -57,6 +59,7 @@ final class Acquisition {
         }
         Contender contender = new Contender(target, session, wait);
         HolderWatch watch = null;
+        CompletableFuture<?> lastStep = NO_STEP;
         try {
             tenure.enter();
             Place place = contender.acquire();
@@ -67,7 +70,7 @@ final class Acquisition {
                 tenure.requireCompletion();
             }
             tenure.end();
-            beforeRelease.run();
+            lastStep = beforeRelease.get();
         } catch (Wait.Over over) {
             tenure.refuseIfStopped();
             if (!over.isTaken) {
@@ -79,7 +82,7 @@ final class Acquisition {
             if (watch != null) {
                 watch.close();
             }
-            release(contender);
+            release(contender, lastStep);
         }
         tenure.conclude();
         return true;
@@ -99,8 +102,9 @@ final class Acquisition {
     }
 
     /** An interrupt does not end this wait: the response can reveal a loss, and an interrupted program may exit next. */
-    private void release(Contender contender) {
-        CompletableFuture<String> left = contender.leave(tenure.cause, tenure.reason, tenure.loss != null);
+    private void release(Contender contender, CompletableFuture<?> lastStep) {
+        CompletableFuture<String> left = lastStep.exceptionally(error -> null)
+                .thenCompose(none -> contender.leave(tenure.cause, tenure.reason, tenure.loss != null));
         long withdrawalNs = session.isConnected() && !tenure.isEnclosingUnconfirmed() ? WITHDRAWAL_NS : 0;
         long limitNs = tenure.hasStarted() ? tenure.releaseLimitNs() : withdrawalNs;
         long deadline = System.nanoTime() + limitNs;

@@ -3,6 +3,7 @@ package io.quorate.locks;
 import io.quorate.locks.JobStatus.State;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.BooleanSupplier;
 
 /** One turn at a job's lock: chooses a period, records its start, runs the work, and records the result before the release. */
@@ -23,10 +24,10 @@ final class Attempt {
     private boolean isDone;
     private Exception unrecorded;
 
-    Attempt(Target lock, Session session, JobRecord record, long outageNs) {
+    Attempt(Target job, Target lock, Session session, long outageNs) {
         this.lock = lock;
         this.session = session;
-        this.record = record;
+        record = new JobRecord(job, session);
         acquisition = new Acquisition(lock, Wait.throughOutage(session, outageNs), true);
     }
 
@@ -75,15 +76,20 @@ final class Attempt {
         }
     }
 
-    /** A lost run writes nothing, so that the loss is reported immediately. It then counts like a crash. */
-    private void finish(BooleanSupplier isPatient) {
+    /**
+     * Starts the write of the result, which continues through any outage, and waits for it while the caller may.
+     * The write succeeds only if no other host has taken over, so finished work also counts after the lease has ended.
+     * A run that has ended early and is lost writes nothing, and counts like a crash.
+     */
+    private CompletableFuture<?> finish(BooleanSupplier isPatient) {
         Tenure tenure = acquisition.tenure;
-        if (begun == null || tenure.loss != null) {
-            return;
-        }
-        State outcome = tenure.failure() == null ? State.DONE : tenure.hasFailed() ? State.FAILED : State.STOPPED;
         Throwable failure = tenure.failure();
-        JobStatus ended = begun.end(outcome, String.valueOf(failure), Duration.ofNanos(System.nanoTime() - beganNs));
+        if (begun == null || failure != null && tenure.loss != null) {
+            return CompletableFuture.completedFuture(null);
+        }
+        State outcome = failure == null ? State.DONE : tenure.hasFailed() ? State.FAILED : State.STOPPED;
+        CompletableFuture<Void> written =
+                write(begun.end(outcome, String.valueOf(failure), Duration.ofNanos(System.nanoTime() - beganNs)));
         boolean isInterrupted = Thread.interrupted();
         try {
             while (true) {
@@ -92,17 +98,20 @@ final class Attempt {
                 BooleanSupplier mayWait = () -> tenure.releaseLimitNs() > 0
                         || mayOutlastLease && !tenure.isEnclosingUnconfirmed() && isPatient.getAsBoolean();
                 try {
-                    record.write(Wait.asLongAs(session, mayWait), acquisition.holder(), ended, true);
+                    Wait wait = Wait.asLongAs(session, mayWait);
+                    written.whenComplete((none, error) -> wait.wake());
+                    wait.until(written::isDone, Wait.FOREVER);
+                    wait.get(written);
                     isDone = outcome == State.DONE;
-                    return;
+                    break;
                 } catch (InterruptedException error) {
                     isInterrupted = true;
                 }
             }
         } catch (Wait.Over over) {
             unrecorded = failure != null ? null : new LockException.Unavailable("the period " + begun.period() + " under "
-                    + lock.path + " has finished, but no server has recorded that, so it may run again: check "
-                    + session.servers());
+                    + lock.path + " has finished, but no server has recorded that yet, so it may run again; "
+                    + "retrying in the background: check " + session.servers());
         } catch (Exception error) {
             unrecorded = error;
             if (failure != null) {
@@ -113,5 +122,19 @@ final class Attempt {
                 Thread.currentThread().interrupt();
             }
         }
+        return written;
+    }
+
+    private CompletableFuture<Void> write(JobStatus ended) {
+        CompletableFuture<Void> written = new CompletableFuture<>();
+        Session.THREADS.execute(() -> {
+            try {
+                record.write(new Wait(session, Wait.FOREVER), acquisition.holder(), ended, true);
+                written.complete(null);
+            } catch (Exception | Error error) {
+                written.completeExceptionally(error);
+            }
+        });
+        return written;
     }
 }

@@ -73,7 +73,7 @@ public final class PeriodicJob implements AutoCloseable {
             return false;
         }
         while (true) {
-            Attempt attempt = new Attempt(lock, session, record, limitNs - (System.nanoTime() - start));
+            Attempt attempt = new Attempt(target, lock, session, limitNs - (System.nanoTime() - start));
             try {
                 return attempt.run(calls, uncovered, work, () -> !calls.isClosed() && System.nanoTime() - start < limitNs);
             } catch (LockException.Stopped | BadVersionException error) {
@@ -94,7 +94,7 @@ public final class PeriodicJob implements AutoCloseable {
         Session session = session();
         JobRecord record = new JobRecord(target, session);
         while (!calls.isClosed()) {
-            Attempt attempt = new Attempt(lock, session, record, Wait.FOREVER);
+            Attempt attempt = new Attempt(target, lock, session, Wait.FOREVER);
             try {
                 JobStatus last = read(session, record, Wait.FOREVER);
                 Period due = periodAt(Instant.now(), seconds, last);

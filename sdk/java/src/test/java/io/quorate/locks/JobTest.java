@@ -18,6 +18,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.locks.LockSupport;
 import org.apache.curator.framework.CuratorFramework;
+import org.apache.zookeeper.CreateMode;
+import org.apache.zookeeper.Op;
+import org.apache.zookeeper.ZooDefs;
 import org.junit.jupiter.api.Test;
 
 /** Periodic jobs on a server. */
@@ -109,6 +112,25 @@ class JobTest extends ServerTestBase {
                     }
                 })));
         link.heal();
+    }
+
+    @Test
+    void workThatFinishesAfterItsLeaseIsRecordedLaterIfItsZnodeSurvives() throws Exception {
+        QuorateExtension.Link link = quorate.link();
+        CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(4000));
+        PeriodicJob job = new PeriodicJob(own, "/jobs/a", Options.DEFAULT.withExitOnOverrun(false));
+        assertThrows(LockException.Lost.class, () -> job.runOnce(Duration.ofSeconds(1), run -> spawn(() -> {
+            link.cut();
+            // A persistent znode stands for a session that the servers keep through their own outage.
+            String holder = firstContender("/jobs/a/lock");
+            client.getZookeeperClient().getZooKeeper().multi(List.of(Op.delete(holder, -1),
+                    Op.create(holder, new byte[0], ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT)));
+            await(() -> client.getChildren().forPath("/jobs/a/lock").size() == 1);
+            return null;
+        }).join()));
+        link.heal();
+        awaitContenders("/jobs/a/lock", 0);
+        assertEquals(State.DONE, status().state());
     }
 
     @Test
