@@ -36,16 +36,16 @@ type JobWork func(ctx context.Context, run JobRun) error
 // A PeriodicJob runs work once per period, on one of the processes that ask for it. Goroutines can share it.
 // Quorate's other libraries and `quorate lock --every` can run the same job.
 type PeriodicJob struct {
-	path       string
-	lock       *target
-	retryDelay time.Duration
+	path string
+	lock *target
 }
 
-// NewPeriodicJob returns the job at path, which is created when it is first used. It takes WithOffset, and the options of a lock.
+// NewPeriodicJob returns the job at path, which is created when it is first used. It takes WithOffset, WithRetryAfter
+// and the options of a lock.
 func NewPeriodicJob(conn *zk.Conn, path string, options ...Option) *PeriodicJob {
 	lock := newTarget(conn, path, recipeLock, options)
 	lock.path += "/lock"
-	return &PeriodicJob{path, lock, retryDelay}
+	return &PeriodicJob{path, lock}
 }
 
 // RunOnce makes one attempt at the current period, unless that is done or a later one has begun. Call it on every host
@@ -82,7 +82,7 @@ func (j *PeriodicJob) once(ctx context.Context, limit time.Duration, work JobWor
 // Run makes sure that work runs for each interval, here or in another process, until ctx is done. It then returns nil.
 //
 // A new job starts immediately, and of several missed periods only the latest runs. An unfinished period comes first: a
-// failure is logged and retried after 30 s, and after 10 attempts the period is given up once a later one is due.
+// failure is logged and retried (see WithRetryAfter), and after 10 attempts the period is given up once a later one is due.
 // Run waits through an outage. It returns only errors that a retry cannot cure, such as ErrIncompatiblePath.
 func (j *PeriodicJob) Run(ctx context.Context, interval time.Duration, work JobWork) error {
 	if err := cmp.Or(j.lock.err, checkInterval(interval, j.lock.offset)); err != nil {

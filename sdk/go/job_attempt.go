@@ -97,7 +97,7 @@ func (a *attempt) hold(t *tenure) (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot read the job %s: %w", a.path, err)
 	}
-	if delay := last.retryIn(a.retryDelay, time.Now()); a.isLoop && await(t.ctx.Done(), delay) {
+	if delay := last.retryIn(a.lock.retryAfter, time.Now()); a.isLoop && await(t.ctx.Done(), delay) {
 		return t.ctx.Err()
 	}
 	p, hasWork, err := a.choose(last)

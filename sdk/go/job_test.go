@@ -95,12 +95,12 @@ func TestAJobLeavesWhatItCannotReadUntouched(t *testing.T) {
 	}
 	checkMessage(t, NewPeriodicJob(conn, "/job").Run(background, time.Millisecond, nil), "whole seconds")
 	checkMessage(t, NewPeriodicJob(conn, "/job", WithOffset(time.Hour)).Run(background, time.Hour, nil), "offset")
+	checkMessage(t, NewPeriodicJob(conn, "/job", WithRetryAfter(-1)).Run(background, time.Hour, nil), "negative")
 	check(t, NewPeriodicJob(conn, "/").Run(background, century, nil), zk.ErrInvalidPath)
 }
 
 func TestALoopFinishesAFailedPeriodBeforeTheNext(t *testing.T) {
-	job := NewPeriodicJob(start(t), "/job")
-	job.retryDelay = 1100 * time.Millisecond
+	job := NewPeriodicJob(start(t), "/job", WithRetryAfter(1100*time.Millisecond))
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
 	var runs []JobRun
@@ -112,7 +112,7 @@ func TestALoopFinishesAFailedPeriodBeforeTheNext(t *testing.T) {
 		return []error{io.EOF, nil, nil, nil}[len(runs)-1]
 	}), nil)
 	if runs[1].Period != runs[0].Period || runs[1].Attempt != 2 || runs[2].Period <= runs[1].Period || runs[3].Period <= runs[2].Period ||
-		times[1].Sub(times[0]) < time.Second {
+		times[1].Sub(times[0]) < time.Second || times[1].Sub(times[0]) > retryDelay-time.Second {
 		t.Errorf("got %v at %v", runs, times)
 	}
 	checkStatus(t, job, JobDone, 1)

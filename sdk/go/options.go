@@ -43,6 +43,9 @@ func WithDeleteWhenIdle() Option { return func(t *target) { t.deletesWhenIdle = 
 // WithOffset delays the start of a PeriodicJob's intervals. With two hours, a day begins at 02:00 UTC.
 func WithOffset(offset time.Duration) Option { return func(t *target) { t.offset = offset } }
 
+// WithRetryAfter sets how long a PeriodicJob's Run waits after a failure, before the next attempt. The default is 30 s.
+func WithRetryAfter(delay time.Duration) Option { return func(t *target) { t.retryAfter = delay } }
+
 // WithLeaveSilentServer sets whether the connection moves to another server if its own has been silent for a quarter of the
 // session timeout, while this lock is held or awaited. A move fails the requests in flight. The default is true.
 func WithLeaveSilentServer(isEnabled bool) Option {
@@ -66,7 +69,7 @@ type target struct {
 	mustExit, deletesWhenIdle       bool
 	leavesSilentServer              bool
 	logger                          *slog.Logger
-	offset                          time.Duration
+	offset, retryAfter              time.Duration
 	hasWarnedOfReentry              atomic.Bool
 	// err is a mistake in the arguments, which every run returns.
 	err error
@@ -77,7 +80,7 @@ func (t *target) log() *slog.Logger { return cmp.Or(t.logger, slog.Default()) }
 var validPath = regexp.MustCompile(`^(/[^/]+)+$`)
 
 func newTarget(conn *zk.Conn, path, recipe string, options []Option) *target {
-	t := &target{path: path, recipe: recipe, acl: zk.WorldACL(zk.PermAll), mustExit: true, leavesSilentServer: true}
+	t := &target{path: path, recipe: recipe, acl: zk.WorldACL(zk.PermAll), mustExit: true, leavesSilentServer: true, retryAfter: retryDelay}
 	for _, option := range options {
 		option(t)
 	}
@@ -90,6 +93,8 @@ func newTarget(conn *zk.Conn, path, recipe string, options []Option) *target {
 		t.err = fmt.Errorf("%w %q: use an absolute path such as /locks/report", zk.ErrInvalidPath, path)
 	case requestPattern.MatchString(t.identity):
 		t.err = fmt.Errorf("the identity %q is reserved for requests to holders: choose another", t.identity)
+	case t.retryAfter < 0:
+		t.err = fmt.Errorf("the retry delay %v is negative: pass 0 or more to WithRetryAfter", t.retryAfter)
 	case t.deletesWhenIdle && recipe == recipeElection:
 		t.err = fmt.Errorf("the election %s cannot use WithDeleteWhenIdle, because its record must outlive its leaders: omit the option", path)
 	case t.deletesWhenIdle && t.pattern == patternKazoo:

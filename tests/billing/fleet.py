@@ -43,7 +43,7 @@ class Service:
     def __init__(self, name: str, command: list[str], servers: str, database_url: str, logs: Path) -> None:
         self.name, self._port, self._log = name, free_port(), logs / f"{name}.log"
         environment = os.environ | {
-            "QUORATE_SERVERS": servers,
+            "QUORATE_SERVER": servers,
             "DATABASE_URL": f"{database_url}&application_name={name}",
             "SPRING_DATASOURCE_URL": f"jdbc:{database_url}&ApplicationName={name}",
             "LISTEN": f"127.0.0.1:{self._port}",

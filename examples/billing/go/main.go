@@ -39,28 +39,20 @@ func (s *service) pay(ctx context.Context, order int64) (charged bool, err error
 	return charged, err
 }
 
-func (s *service) payDueOrders(ctx context.Context, token int64, period string) error {
-	var orders pq.Int64Array
-	if err := s.db.QueryRowContext(ctx, "SELECT ARRAY(SELECT due_orders($1, $2))", token, period).Scan(&orders); err != nil {
-		return err
-	}
-	for _, order := range orders {
-		if _, err := s.pay(ctx, order); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // lead bills once per period. A new leader first finishes a period that its predecessor has left unfinished.
 func (s *service) lead(ctx context.Context, token int64) error {
-	return quorate.NewPeriodicJob(s.conn, "/billing/job").Run(ctx, time.Second, func(ctx context.Context, run quorate.JobRun) error {
-		err := s.payDueOrders(ctx, token, run.Period)
-		for ; err != nil && ctx.Err() == nil; err = s.payDueOrders(ctx, token, run.Period) {
-			slog.Warn("billing has failed, retrying", "error", err)
-			time.Sleep(time.Second) // the job's own retry would wait for 30 s
+	job := quorate.NewPeriodicJob(s.conn, "/billing/job", quorate.WithRetryAfter(time.Second))
+	return job.Run(ctx, time.Second, func(ctx context.Context, run quorate.JobRun) error {
+		var orders pq.Int64Array
+		if err := s.db.QueryRowContext(ctx, "SELECT ARRAY(SELECT due_orders($1, $2))", token, run.Period).Scan(&orders); err != nil {
+			return err
 		}
-		return err
+		for _, order := range orders {
+			if _, err := s.pay(ctx, order); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 
@@ -106,7 +98,7 @@ func run() error {
 	}
 	defer db.Close()
 	db.SetMaxOpenConns(10)
-	conn, err := quorate.Connect(ctx, quorate.WithServers(os.Getenv("QUORATE_SERVERS")))
+	conn, err := quorate.Connect(ctx)
 	if err != nil {
 		return err
 	}

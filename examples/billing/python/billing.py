@@ -13,7 +13,6 @@ from quorate_locks import Election, JobRun, Lease, Lock, NotAcquired, PeriodicJo
 
 # kazoo's own Lock fails if an idle lock is deleted.
 DELETE_IDLE = os.environ.get("SHARE_WITH_KAZOO") != "1"
-RETRYABLE = (NotAcquired, Stopped, Unavailable, psycopg.Error)
 
 log = logging.getLogger("billing")
 database = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, kwargs={"autocommit": True})
@@ -37,23 +36,16 @@ async def pay(order: int) -> bool:
 
 async def lead(term: Lease) -> None:
     async def bill(run: JobRun) -> None:
-        while True:
-            try:
-                for order in await query(term, "SELECT due_orders(%s, %s)", term.token, run.period):
-                    await pay(order)
-                return
-            except RETRYABLE:
-                term.check()
-                log.exception("billing has failed, retrying")
-                await asyncio.sleep(1)  # the job's own retry would wait for 30 s
+        for order in await query(term, "SELECT due_orders(%s, %s)", term.token, run.period):
+            await pay(order)
 
-    await PeriodicJob(app.state.client, "/billing/job").run_async(1, bill)
+    await PeriodicJob(app.state.client, "/billing/job", retry_after=1).run_async(1, bill)
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     # This runs in each worker, after gunicorn has forked.
-    client = app.state.client = connect(os.environ["QUORATE_SERVERS"])
+    client = app.state.client = connect()
     election = app.state.election = Election(client, "/billing/leader")
     try:
         async with database, asyncio.TaskGroup() as tasks:
@@ -71,7 +63,7 @@ app = FastAPI(lifespan=lifespan)
 async def post_payment(order: int) -> dict[str, bool]:
     try:
         return {"charged": await pay(order)}
-    except RETRYABLE as error:
+    except (NotAcquired, Stopped, Unavailable, psycopg.Error) as error:
         log.exception("cannot pay order %d", order)
         raise HTTPException(503, "the payment is not confirmed: try again") from error
 

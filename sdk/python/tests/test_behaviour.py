@@ -80,7 +80,7 @@ def test_order():
 @each("decisions")
 def test_decisions(vector):
     record, due = parse(vector["record"]), Period(vector["due"])
-    chosen, retry_in_s = record.next(due), record.retry_in_s(datetime.fromisoformat("2026-12-22T00:00:20Z"))
+    chosen, retry_in_s = record.next(due), record.retry_in_s(30, datetime.fromisoformat("2026-12-22T00:00:20Z"))
     found = record.covers(due), chosen and chosen.name, retry_in_s * 1000
     assert found == (vector["covered"], vector["next"], vector["retryIn"])
 

@@ -149,12 +149,12 @@ def test_a_period_is_done_only_after_the_works_threads(client, path):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_the_loop_finishes_a_failed_period_before_the_next(client, path, monkeypatch, caplog, is_async):
-    monkeypatch.setattr("quorate_locks._job_record._RETRY_DELAY_S", 1)
-    job, runs = PeriodicJob(client, path), []
+def test_the_loop_finishes_a_failed_period_before_the_next(client, path, caplog, is_async):
+    job, runs, times = PeriodicJob(client, path, retry_after=1), [], []
 
     def work(run):
         runs.append((run.period, run.attempt))
+        times.append(time.monotonic())
         if len(runs) == 1:
             raise OSError("no route")
         if len(runs) == 3:
@@ -167,6 +167,7 @@ def test_the_loop_finishes_a_failed_period_before_the_next(client, path, monkeyp
         job.run(1, work)
     first, retry, later = runs
     assert retry == (first[0], 2) and later[0] > first[0] and later[1] == 1
+    assert 0.9 < times[1] - times[0] < 29
     assert len(logged(caplog, "no route")) == 1
     wait_until(lambda: not contenders(client, f"{path}/lock"))
     assert (job.status().state, job.status().last_done) == ("stopped", first[0])
@@ -217,6 +218,8 @@ def test_misuse_is_an_error_and_completes_no_period(client, path):
     for period, offset in [("", 0), ("1", 5), (0, 0), (timedelta(seconds=1.5), 0), (60, 60)]:
         with pytest.raises(ValueError, match="not valid"):
             job.run_once(period, never, offset=offset)
+    with pytest.raises(ValueError, match="not valid"):
+        PeriodicJob(client, path, retry_after=-1)
     forgotten = asyncio.sleep(0)
     with pytest.raises(TypeError, match="run_async"):
         job.run(1, lambda _: forgotten)

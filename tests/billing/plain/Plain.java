@@ -41,7 +41,7 @@ final class Plain extends LeaderSelectorListenerAdapter {
     }
 
     public static void main(String[] arguments) throws IOException {
-        var client = CuratorFrameworkFactory.newClient(System.getenv("QUORATE_SERVERS"), 10_000, 10_000, new RetryOneTime(100));
+        var client = CuratorFrameworkFactory.newClient(System.getenv("QUORATE_SERVER"), 10_000, 10_000, new RetryOneTime(100));
         client.start();
         var selector = new LeaderSelector(client, "/billing/leader", new Plain());
         selector.autoRequeue();

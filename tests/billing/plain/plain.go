@@ -23,7 +23,7 @@ func must(err error) {
 func main() {
 	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
 	must(err)
-	conn, _, err := zk.Connect(strings.Split(os.Getenv("QUORATE_SERVERS"), ","), 10*time.Second)
+	conn, _, err := zk.Connect(strings.Split(os.Getenv("QUORATE_SERVER"), ","), 10*time.Second)
 	must(err)
 	pay := func(order string) {
 		lock := zk.NewLock(conn, "/billing/orders/"+order, zk.WorldACL(zk.PermAll))

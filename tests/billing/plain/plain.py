@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import psycopg
 from kazoo.client import KazooClient
 
-client = KazooClient(os.environ["QUORATE_SERVERS"], timeout=10)
+client = KazooClient(os.environ["QUORATE_SERVER"], timeout=10)
 
 
 def query(sql: str, *parameters: int) -> list[int]:

@@ -42,12 +42,12 @@ class AsyncJobRun(JobRun, AsyncLease):
 
 
 class Attempt:
-    """`choose` returns the period to run, given the record. With `waits_to_retry`, a recent failure delays that."""
+    """`choose` returns the period to run, given the record. That waits until `retry_after_s` after a failure."""
 
     def __init__(
-        self, target: Target, path: str, choose: Callable[[JobRecord], Period | None], waits_to_retry: bool
+        self, target: Target, path: str, choose: Callable[[JobRecord], Period | None], retry_after_s: float = 0
     ) -> None:
-        self._path, self._choose, self._waits_to_retry = path, choose, waits_to_retry
+        self._path, self._choose, self._retry_after_s = path, choose, retry_after_s
         self._tenure = tenure = Tenure(target)
         self._loop = tenure.runtime.loop
         # The work's thread waits for the first, and the release for the second.
@@ -135,10 +135,9 @@ class Attempt:
         tenure = self._tenure
         try:
             record = JobRecord.parse(self._path, await self._read())
-            if self._waits_to_retry:
-                due = now() + record.retry_in_s(datetime.now(UTC))
-                while now() < due and not self._is_over:
-                    await self._loop.sleep(RETRY_S)
+            due = now() + record.retry_in_s(self._retry_after_s, datetime.now(UTC))
+            while now() < due and not self._is_over:
+                await self._loop.sleep(RETRY_S)
             if not self._is_over and (period := self._choose(record)):
                 if (last := record.last) and last.state != "done" and order(last.period) != order(period.name):
                     message = "%s: abandoning the period %s after %d attempts, because a later one is due"

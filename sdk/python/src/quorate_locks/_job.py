@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterator
+from datetime import timedelta
 
 from kazoo import exceptions
 from kazoo.client import KazooClient
@@ -73,7 +74,7 @@ class PeriodicJob:
     """Work that runs once per period, on one host. Other languages and `quorate lock --every` can share the job.
 
     A period is done when its work returns without having seen the stop signal. After a crash or failure, the whole
-    work runs again. The options are those of `Lock`.
+    work runs again. `retry_after` is the delay of `run` after a failure. The other options are those of `Lock`.
     """
 
     def __init__(
@@ -81,12 +82,16 @@ class PeriodicJob:
         client: KazooClient,
         path: str,
         *,
+        retry_after: timedelta | float = 30,
         identity: str | None = None,
         exit_on_overrun: bool = True,
         leave_silent_server: bool = True,
     ) -> None:
         check_path(path)
         self._path = path
+        self._retry_after_s = retry_after.total_seconds() if isinstance(retry_after, timedelta) else retry_after
+        if not self._retry_after_s >= 0:
+            raise ValueError(f"retry_after={retry_after} is not valid: pass a timedelta or seconds, at least 0")
         self._target = Target(
             client, f"{path}/lock", _layout.LOCK, None, identity, exit_on_overrun, leave_silent_server
         )
@@ -103,7 +108,7 @@ class PeriodicJob:
             if not plan.choose(self._read(_PEEK_S).get()):
                 return False
         while True:
-            with self._unless_displaced(attempt := Attempt(self._target, self._path, plan.choose, False)):
+            with self._unless_displaced(attempt := Attempt(self._target, self._path, plan.choose)):
                 return attempt.run(work, plan.timeout_s)
 
     async def run_once_async(
@@ -115,15 +120,15 @@ class PeriodicJob:
             if not plan.choose(await self._read(_PEEK_S).get_async()):
                 return False
         while True:
-            with self._unless_displaced(attempt := Attempt(self._target, self._path, plan.choose, False)):
+            with self._unless_displaced(attempt := Attempt(self._target, self._path, plan.choose)):
                 return await attempt.run_async(work, plan.timeout_s)
 
     def run(self, interval: Interval, work: Callable[[JobRun], object], *, offset: Interval = 0) -> None:
         """Makes sure that `work` runs for each period, here or on another host, until `shutdown`.
 
-        An exception of the work is recorded and logged, and the period is retried after 30 s. After ten attempts, a
-        later period replaces it. Of several missed periods, only the latest runs. Inside a lock or a term, the
-        stop signal of that block raises `Stopped`.
+        An exception of the work is recorded and logged, and the period is retried after `retry_after`. After ten
+        attempts, a later period replaces it. Of several missed periods, only the latest runs. Inside a lock or a term,
+        the stop signal of that block raises `Stopped`.
         """
         plan = _Repeat(self._path, interval, offset)
         while not self._target.is_shut_down:
@@ -134,7 +139,7 @@ class PeriodicJob:
             with contextlib.suppress(Unavailable):
                 if not plan.is_due(self._read(_PEEK_S).get()):
                     continue
-            with self._log_failure(attempt := Attempt(self._target, self._path, plan.choose, True)):
+            with self._log_failure(attempt := Attempt(self._target, self._path, plan.choose, self._retry_after_s)):
                 attempt.run(work, None)
 
     async def run_async(
@@ -149,7 +154,7 @@ class PeriodicJob:
             with contextlib.suppress(Unavailable):
                 if not plan.is_due(await self._read(_PEEK_S).get_async()):
                     continue
-            with self._log_failure(attempt := Attempt(self._target, self._path, plan.choose, True)):
+            with self._log_failure(attempt := Attempt(self._target, self._path, plan.choose, self._retry_after_s)):
                 await attempt.run_async(work, None)
 
     def status(self) -> JobStatus | None:

@@ -9,8 +9,8 @@ from ._errors import IncompatiblePath
 from ._periods import Period, order
 
 _RECIPE = "periodic-job"
-# The attempts at a period before the loop abandons it for a later one, and the loop's delay after a failure.
-_ATTEMPTS, _RETRY_DELAY_S = 10, 30.0
+# The attempts at a period before the loop abandons it for a later one.
+_ATTEMPTS = 10
 _ERROR_CHARS_MAX = 1000
 _REQUIRED: dict[str, Any] = {"period": str, "state": str, "attempt": int, "identity": str, "token": int, "began": str}
 _OPTIONAL: dict[str, Any] = {"seconds": (int, float), "error": str, "lastDone": dict, "zone": str, "localPeriod": str}
@@ -96,12 +96,12 @@ class JobRecord:
         utc_name = self.fields["period"] if self.fields.get("localPeriod") else None
         return None if last.state == "done" else Period(last.period, utc_name)
 
-    def retry_in_s(self, at: datetime) -> float:
+    def retry_in_s(self, delay_s: float, at: datetime) -> float:
         """Returns what is left of the delay after a failure. Clock skew never extends it."""
         last = self.last
         if not last or last.state != "failed":
             return 0.0
-        return max(0.0, _RETRY_DELAY_S - max(0.0, (at - last.began).total_seconds() - (last.seconds or 0)))
+        return max(0.0, delay_s - max(0.0, (at - last.began).total_seconds() - (last.seconds or 0)))
 
     def begun(self, period: Period, identity: str, token: int, at: datetime) -> Self:
         fields = {**self.fields, "state": "running", "identity": identity, "token": token, "began": _format(at)}

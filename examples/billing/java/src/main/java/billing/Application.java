@@ -3,7 +3,6 @@ package billing;
 import io.quorate.locks.Election;
 import io.quorate.locks.Quorate;
 import org.apache.curator.framework.CuratorFramework;
-import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
@@ -18,8 +17,8 @@ public class Application {
     }
 
     @Bean
-    CuratorFramework client(@Value("${quorate.servers}") String servers) throws Exception {
-        return Quorate.connect(servers);
+    CuratorFramework client() throws Exception {
+        return Quorate.connect();
     }
 
     @Bean

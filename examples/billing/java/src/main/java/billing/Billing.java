@@ -11,7 +11,6 @@ import java.util.List;
 import java.util.concurrent.TimeoutException;
 import javax.sql.DataSource;
 import org.apache.curator.framework.CuratorFramework;
-import org.slf4j.LoggerFactory;
 import org.springframework.stereotype.Service;
 
 /** Charges each order once, under its own lock. */
@@ -39,19 +38,10 @@ class Billing {
 
     /** Bills once per period. A new leader first finishes a period that its predecessor has left unfinished. */
     void lead(Lease term) throws Exception {
-        new PeriodicJob(client, "/billing/job").run(Duration.ofSeconds(1), run -> {
+        new PeriodicJob(client, "/billing/job").run(Duration.ofSeconds(1), /* retryAfter= */ Duration.ofSeconds(1), run -> {
             long period = Instant.parse(run.period()).getEpochSecond();
-            while (true) {
-                try {
-                    for (long order : query(run, Long.class, "SELECT due_orders(?, to_timestamp(?))", term.token(), period)) {
-                        pay(order);
-                    }
-                    return;
-                } catch (Exception error) {
-                    run.check();
-                    LoggerFactory.getLogger(Billing.class).warn("billing has failed, retrying", error);
-                    Thread.sleep(1000); // the job's own retry would wait for 30 s
-                }
+            for (long order : query(run, Long.class, "SELECT due_orders(?, to_timestamp(?))", term.token(), period)) {
+                pay(order);
             }
         });
     }

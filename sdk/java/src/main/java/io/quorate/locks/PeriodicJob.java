@@ -90,6 +90,14 @@ public final class PeriodicJob implements AutoCloseable {
      * Of the periods that no process has started, only the latest runs.
      */
     public void run(Duration interval, JobWork work) throws Exception {
+        run(interval, RETRY_DELAY, work);
+    }
+
+    /** Like {@link #run(Duration, JobWork)}, with another delay between a failure and the next attempt. */
+    public void run(Duration interval, Duration retryAfter, JobWork work) throws Exception {
+        if (retryAfter.isNegative()) {
+            throw new IllegalArgumentException("the retry delay " + retryAfter + " is negative: pass zero or more");
+        }
         long seconds = Period.seconds(interval);
         Session session = session();
         JobRecord record = new JobRecord(target, session);
@@ -99,7 +107,7 @@ public final class PeriodicJob implements AutoCloseable {
                 JobStatus last = read(session, record, Wait.FOREVER);
                 Period due = periodAt(Instant.now(), seconds, last);
                 if (JobStatus.next(last, due, ATTEMPTS) != null) {
-                    attempt.run(calls, latest -> chooseNext(seconds, latest), work, () -> !calls.isClosed());
+                    attempt.run(calls, latest -> chooseNext(seconds, retryAfter, latest), work, () -> !calls.isClosed());
                 } else {
                     idle(session, due, last);
                 }
@@ -123,9 +131,9 @@ public final class PeriodicJob implements AutoCloseable {
     }
 
     /** The retry delay passes under the lock, so that it applies to all processes. */
-    private Period chooseNext(long seconds, JobStatus last) throws Exception {
+    private Period chooseNext(long seconds, Duration retryAfter, JobStatus last) throws Exception {
         if (last != null) {
-            NANOSECONDS.sleep(last.retryIn(RETRY_DELAY, Instant.now()).toNanos());
+            NANOSECONDS.sleep(NANOSECONDS.convert(last.retryIn(retryAfter, Instant.now())));
         }
         Period next = JobStatus.next(last, periodAt(Instant.now(), seconds, last), ATTEMPTS);
         if (next != null && last != null && last.state() != JobStatus.State.DONE && !next.name.equals(last.period())) {

@@ -88,6 +88,22 @@ class JobTest extends ServerTestBase {
     }
 
     @Test
+    void theLoopRetriesAFailureAfterItsDelay() throws Exception {
+        PeriodicJob job = job();
+        List<Long> times = new CopyOnWriteArrayList<>();
+        job.run(Duration.ofDays(1), Duration.ofMillis(500), run -> {
+            times.add(System.nanoTime());
+            if (run.attempt() == 1) {
+                throw new IOException("no route");
+            }
+            job.close();
+        });
+        long delayMs = (times.get(1) - times.get(0)) / 1_000_000;
+        assertTrue(delayMs > 450 && delayMs < 29_000, delayMs + " ms");
+        assertThrows(IllegalArgumentException.class, () -> job.run(Duration.ofDays(1), Duration.ofMillis(-1), run -> fail()));
+    }
+
+    @Test
     void foreignDataAndInvalidPeriodsAreRefused() throws Exception {
         lock.run(Lease::check);
         client.create().forPath("/other", "{}".getBytes(UTF_8));
