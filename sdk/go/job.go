@@ -53,12 +53,21 @@ func NewPeriodicJob(conn *zk.Conn, path string, options ...Option) *PeriodicJob 
 //
 // Periods are counted from 1970 in UTC, and the interval must be whole seconds. RunOnce returns true if it has called the
 // work, with the work's error. After waiting for one interval, it returns ErrNotAcquired or ErrUnavailable as TryRun does.
+// A record that is more than one interval in the future is ErrIncompatiblePath.
 func (j *PeriodicJob) RunOnce(ctx context.Context, interval time.Duration, work JobWork) (ran bool, err error) {
 	if err := checkInterval(interval, j.lock.offset); err != nil {
 		return false, err
 	}
 	called := time.Now()
-	return j.once(ctx, interval, work, func(last jobRecord) (period, error) { return periodAt(called, interval, j.lock.offset, last.Zone) })
+	return j.once(ctx, interval, work, func(last jobRecord) (period, error) {
+		// Skewed clocks explain the next period, but not a later one.
+		following, err := periodAt(time.Now().Add(interval), interval, j.lock.offset, last.Zone)
+		if err == nil && last.hasRun() && comparePeriods(last.Period, following.name) > 0 {
+			return period{}, fmt.Errorf("%w: %s has begun the future period %s of %s: check the clocks, and reset the job with `quorate set %s ''`",
+				ErrIncompatiblePath, last.Identity, last.Period, j.path, shellWord(j.path))
+		}
+		return periodAt(called, interval, j.lock.offset, last.Zone)
+	})
 }
 
 // RunOnceFor is like RunOnce, for a period of your own calendar, and waits until ctx is done. Names are ordered as text,

@@ -55,6 +55,15 @@ func TestOneCallerRunsAPeriodAndAnotherRetriesItsFailure(t *testing.T) {
 	}
 }
 
+func TestAnIntervalSkipsTheNextPeriodAndRefusesALaterOne(t *testing.T) {
+	conn := start(t)
+	for name, want := range map[string]error{"2069-12-07": nil, "2069-12-08": ErrIncompatiblePath} {
+		create(t, conn, "/"+name, `{"recipe":"periodic-job","period":"`+name+`","state":"done","zone":"UTC0"}`, zk.FlagPersistent)
+		_, err := NewPeriodicJob(conn, "/"+name).RunOnce(background, century, nil)
+		check(t, err, want)
+	}
+}
+
 func TestAJobRecordsHowItsWorkEnded(t *testing.T) {
 	conn := start(t)
 	job := NewPeriodicJob(conn, "/job")

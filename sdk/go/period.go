@@ -37,7 +37,8 @@ func periodAt(at time.Time, interval, offset time.Duration, zone string) (period
 		return period{name: begin.Format(time.RFC3339), left: begin.Add(interval).Sub(at)}, nil
 	}
 	utc := period{name: begin.Format(time.DateOnly), left: begin.Add(interval).Sub(at)}
-	if zone == "" || offset != 0 {
+	// The CLI records UTC0 if /etc/localtime is a copy of the UTC zone, as in many containers.
+	if zone == "" || zone == "UTC0" || offset != 0 {
 		return utc, nil
 	}
 	location, err := time.LoadLocation(zone)

@@ -33,6 +33,14 @@ def test_one_of_many_hosts_runs_a_period(connect, path, spawn):
     assert (status.state, status.identity, status.last_done) == ("done", "host", "2026-W10")
 
 
+def test_an_interval_skips_the_next_period_and_refuses_a_later_one(client, path):
+    job = PeriodicJob(client, path)
+    assert job.run_once("2069-12-07", lambda _: None) and not job.run_once(AGE, never)
+    assert job.run_once("2069-12-08", lambda _: None)
+    with pytest.raises(IncompatiblePath, match="check the clocks"):
+        job.run_once(AGE, never)
+
+
 def test_a_waiting_host_retries_a_failure_and_keeps_unknown_fields(client, connect, path, spawn):
     client.create(path, b'{"recipe":"periodic-job","future":[null]}')
     job, waiters, seen = PeriodicJob(client, path), [], []

@@ -24,7 +24,7 @@ class TicketInUse(LockError):
 
 
 class IncompatiblePath(LockError):
-    """The path belongs to another recipe, or holds data that a lock would overwrite."""
+    """The path belongs to another recipe, holds data that a lock would overwrite, or a job's future period."""
 
 
 class Stopped(LockError):

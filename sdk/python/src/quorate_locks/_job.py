@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 from . import _layout, _nesting
 from ._attempt import AsyncJobRun, Attempt, JobRun
 from ._directory import Directory
-from ._errors import Stopped, Unavailable
+from ._errors import IncompatiblePath, Stopped, Unavailable
 from ._job_record import JobRecord, JobStatus
 from ._loop import log, now
 from ._periods import Interval, Period, Schedule, order
@@ -45,7 +45,17 @@ class _Once:
     def choose(self, record: JobRecord) -> Period | None:
         it = self._period
         period = it if isinstance(it, Period) else it.period(self._at, self._path, record.zone)
-        return None if record.covers(period) else period
+        if not record.covers(period):
+            return period
+        if isinstance(it, Schedule) and (last := record.last):
+            # Skewed clocks explain the next period, but not a later one.
+            following = it.period(time.time() + it.length_s, self._path, record.zone)
+            if order(last.period) > order(following.name):
+                raise IncompatiblePath(
+                    f"cannot run {self._path}: {last.identity} has begun the future period {last.period}: "
+                    f"check the clocks, and reset the job with `quorate set {self._path} ''`"
+                )
+        return None
 
 
 class _Repeat:
@@ -101,7 +111,8 @@ class PeriodicJob:
 
         `period` is a name, or an interval (a `timedelta`, or seconds) for its current period. The call waits for a
         running attempt, and through an outage. With an interval, it waits at most that long, as `Lock.hold` does.
-        An exception of the work is recorded and then raised.
+        An exception of the work is recorded and then raised. A record that is more than one interval in the future
+        raises `IncompatiblePath`.
         """
         plan = _Once(self._path, period, offset)
         with contextlib.suppress(Unavailable):

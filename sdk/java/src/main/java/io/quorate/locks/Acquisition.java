@@ -26,14 +26,10 @@ final class Acquisition {
 
     /** If {@code mustComplete}, work that returns after it has seen the stop signal counts as stopped. */
     Acquisition(Target target, long limitNs, boolean mustComplete) {
-        this(target, new Wait(Session.of(target.client), limitNs), mustComplete);
-    }
-
-    Acquisition(Target target, Wait wait, boolean mustComplete) {
         this.target = target;
         this.mustComplete = mustComplete;
         session = Session.of(target.client);
-        this.wait = wait;
+        wait = new Wait(session, limitNs);
         tenure = new Tenure(target, session, wait::cancel);
     }
 

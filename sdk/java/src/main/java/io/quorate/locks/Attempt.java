@@ -24,11 +24,11 @@ final class Attempt {
     private boolean isDone;
     private Exception unrecorded;
 
-    Attempt(Target job, Target lock, Session session, long outageNs) {
+    Attempt(Target job, Target lock, Session session, long limitNs) {
         this.lock = lock;
         this.session = session;
         record = new JobRecord(job, session);
-        acquisition = new Acquisition(lock, Wait.throughOutage(session, outageNs), true);
+        acquisition = new Acquisition(lock, limitNs, true);
     }
 
     boolean hasBegun() {
@@ -48,7 +48,9 @@ final class Attempt {
     boolean run(Calls calls, Choice choice, JobWork work, BooleanSupplier isPatient) throws Exception {
         acquisition.beforeRelease(() -> finish(isPatient));
         try {
-            calls.run(acquisition, held -> begin(held, choice, work));
+            if (!calls.run(acquisition, held -> begin(held, choice, work))) {
+                Tenure.LOG.warn("not running the job: another host has held {} for the whole interval", lock.path);
+            }
         } catch (LockException.Lost error) {
             // The fenced write proves that the lock was lost only afterwards.
             if (!isDone) {
@@ -67,6 +69,10 @@ final class Attempt {
         JobStatus last = record.read(wait, true);
         Period period = choice.of(last);
         if (period != null) {
+            if (last != null && last.state() != State.DONE && Period.compare(period.name, last.period()) > 0) {
+                Tenure.LOG.error("abandoning the period {} under {} after {} attempts, because a later one is due",
+                        last.period(), lock.path, last.attempt());
+            }
             JobStatus status = JobStatus.begin(last, period, lock.identity, held.token(), Instant.now());
             record.write(wait, acquisition.holder(), status, false);
             begun = status;

@@ -29,7 +29,8 @@ final class Period {
             return new Period(begin.toString(), null, begin.plusSeconds(seconds));
         }
         String utc = LocalDate.ofEpochDay(begin.getEpochSecond() / DAY_SECONDS).toString();
-        if (zone == null) {
+        // The CLI records UTC0 if /etc/localtime is a copy of the UTC zone, as in many containers.
+        if (zone == null || zone.equals("UTC0")) {
             return new Period(utc, null, begin.plusSeconds(seconds));
         }
         // ZoneId also parses text such as UTC+3, but with the opposite sign to a POSIX rule.

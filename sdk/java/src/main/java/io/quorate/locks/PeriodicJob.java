@@ -35,22 +35,32 @@ public final class PeriodicJob implements AutoCloseable {
 
     /**
      * Makes one attempt at the period that contains the current time, unless that is done or a later one has begun. Call it from
-     * a scheduler on every host. The call waits for another host's attempt, and retries one that fails or crashes.
+     * a scheduler on every host. The call waits for another host's attempt for up to one interval, and retries one that
+     * fails or crashes.
      * Periods are counted from 1970 in UTC, and named after their start: {@code 2026-12-22} or {@code 2026-12-22T14:05:00Z}.
      *
      * @return true if this call did the work
      * @throws LockException.Unavailable if an outage outlasts both the interval and the session timeout
+     * @throws LockException.IncompatiblePath if the record is more than one interval in the future
      * @throws LockException.Stopped if the stop signal has ended the work, or the job is closed
      * @throws Exception whatever else the work throws, after it has been recorded
      */
     public boolean runOnce(Duration interval, JobWork work) throws Exception {
         long seconds = Period.seconds(interval);
         Instant time = Instant.now();
-        return runOnce(last -> periodAt(time, seconds, last), NANOSECONDS.convert(interval), work);
+        return runOnce(last -> {
+            // Skewed clocks explain the next period, but not a later one.
+            if (last != null && Period.compare(last.period(), periodAt(Instant.now().plus(interval), seconds, last).name) > 0) {
+                throw new LockException.IncompatiblePath("cannot run " + target.path + ": " + last.identity() + " has begun the "
+                        + "future period " + last.period() + ": check the clocks, and reset the job with `quorate set "
+                        + target.path + " ''`");
+            }
+            return periodAt(time, seconds, last);
+        }, NANOSECONDS.convert(interval), work);
     }
 
     /**
-     * Like {@link #runOnce(Duration, JobWork)}, for a named period, and waits through any outage. Names are ordered as text,
+     * Like {@link #runOnce(Duration, JobWork)}, for a named period, and waits without a limit. Names are ordered as text,
      * with embedded numbers compared by value, as in {@code 2026-W9} and {@code 2026-W10}.
      */
     public boolean runOnce(String period, JobWork work) throws Exception {
@@ -60,22 +70,23 @@ public final class PeriodicJob implements AutoCloseable {
         return runOnce(last -> new Period(period, null, null), Wait.FOREVER, work);
     }
 
-    private boolean runOnce(Attempt.Choice due, long outageNs, JobWork work) throws Exception {
+    private boolean runOnce(Attempt.Choice due, long limitNs, JobWork work) throws Exception {
         Session session = session();
         JobRecord record = new JobRecord(target, session);
         long start = System.nanoTime();
-        long limitNs = Math.max(outageNs, session.timeoutNs());
+        long outageNs = Math.max(limitNs, session.timeoutNs());
         Attempt.Choice uncovered = last -> {
             Period period = due.of(last);
             return last != null && last.covers(period.name) ? null : period;
         };
-        if (uncovered.of(read(session, record, limitNs)) == null) {
+        if (uncovered.of(read(session, record, outageNs)) == null) {
             return false;
         }
         while (true) {
-            Attempt attempt = new Attempt(target, lock, session, limitNs - (System.nanoTime() - start));
+            long remainingNs = limitNs == Wait.FOREVER ? limitNs : Math.max(0, limitNs - (System.nanoTime() - start));
+            Attempt attempt = new Attempt(target, lock, session, remainingNs);
             try {
-                return attempt.run(calls, uncovered, work, () -> !calls.isClosed() && System.nanoTime() - start < limitNs);
+                return attempt.run(calls, uncovered, work, () -> !calls.isClosed() && System.nanoTime() - start < outageNs);
             } catch (LockException.Stopped | BadVersionException error) {
                 if (attempt.hasBegun() || !mayRepeat(attempt, error)) {
                     throw error;
@@ -135,12 +146,7 @@ public final class PeriodicJob implements AutoCloseable {
         if (last != null) {
             NANOSECONDS.sleep(NANOSECONDS.convert(last.retryIn(retryAfter, Instant.now())));
         }
-        Period next = JobStatus.next(last, periodAt(Instant.now(), seconds, last), ATTEMPTS);
-        if (next != null && last != null && last.state() != JobStatus.State.DONE && !next.name.equals(last.period())) {
-            Tenure.LOG.error("abandoning the period {} of {} after {} attempts, because a later one is due",
-                    last.period(), target.path, last.attempt());
-        }
-        return next;
+        return JobStatus.next(last, periodAt(Instant.now(), seconds, last), ATTEMPTS);
     }
 
     private void idle(Session session, Period due, JobStatus last) throws InterruptedException {

@@ -54,12 +54,6 @@ final class Wait {
         return new Wait(session, FOREVER, condition);
     }
 
-    /** Waits behind other contenders without a limit, but not for a silent ensemble once {@code outageNs} have passed. */
-    static Wait throughOutage(Session session, long outageNs) {
-        long begun = System.nanoTime();
-        return asLongAs(session, () -> System.nanoTime() - begun < outageNs || !session.isSilent());
-    }
-
     void wake() {
         LockSupport.unpark(caller);
     }

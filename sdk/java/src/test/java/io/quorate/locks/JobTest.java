@@ -57,6 +57,24 @@ class JobTest extends ServerTestBase {
     }
 
     @Test
+    void anIntervalSkipsTheNextPeriodAndRefusesALaterOne() throws Exception {
+        Duration century = Duration.ofDays(36500);
+        client.create().creatingParentsIfNeeded().forPath("/jobs/a", ("{'recipe':'periodic-job','period':'2069-12-07','state':"
+                + "'done','attempt':1,'identity':'a','token':7,'began':'2069-12-07T00:00:00.000Z','zone':'UTC0'}")
+                .replace('\'', '"').getBytes(UTF_8));
+        assertFalse(job().runOnce(century, run -> fail()));
+        assertTrue(job().runOnce("2069-12-08", JobRun::check));
+        assertThrows(LockException.IncompatiblePath.class, () -> job().runOnce(century, run -> fail()));
+    }
+
+    @Test
+    void anIntervalLimitsTheWaitForAnotherHost() throws Exception {
+        job().runOnce("1", JobRun::check);
+        occupy("/jobs/a/lock");
+        assertFalse(job().runOnce(Duration.ofSeconds(1), run -> fail()));
+    }
+
+    @Test
     void aStoppedOrLostRunIsNotDone() throws Exception {
         assertThrows(LockException.Stopped.class, () -> job().runOnce("1", run -> {
             revoke("/jobs/a/lock");
