@@ -13,6 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl, make_digest_acl
 from quorate_locks import InvalidSettings, Lock, Unavailable
+from quorate_locks._runtime import Runtime
 from quorate_locks.testing import find_binary
 from support import LIMIT_S, logged, take, wait_until
 
@@ -168,6 +169,33 @@ def test_a_name_is_resolved_again_and_a_silent_address_is_left(dial, ensemble, m
     assert take(Lock(client, path), 0) and client.client_id == session
     ensemble.expire(session[0])
     wait_until(lambda: client.client_id not in (None, session))
+
+
+def test_a_holder_moves_to_a_known_address_while_lookups_hang_or_fail(dial, ensemble, monkeypatch, path):
+    links, resolve = {name: ensemble.link() for name in ("a.test", "b.test")}, socket.getaddrinfo
+    has_ended, errors = threading.Event(), {}
+
+    def getaddrinfo(host, port, *arguments, **options):
+        if host == "silent.test":
+            has_ended.wait()
+            raise socket.gaierror(socket.EAI_AGAIN, "no response")
+        if host in errors:
+            raise socket.gaierror(errors[host], "failed")
+        return resolve(*(links[host].connect.split(":") if host in links else (host, port)), *arguments, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    try:
+        links["b.test"].cut()
+        client = dial("silent.test,b.test,a.test", timeout=10, randomize_hosts=False)
+        with Lock(client, path).hold() as lease:
+            errors.update({"a.test": socket.EAI_NONAME, "b.test": socket.EAI_AGAIN})
+            links["b.test"].heal()
+            links["a.test"].cut()
+            assert take(Lock(client, f"{path}-free"), 0)
+            lease.check()
+        wait_until(lambda: [it.host for it in Runtime.of(client, path).connection.servers()] == ["b.test"])
+    finally:
+        has_ended.set()
 
 
 def test_the_back_off_stays_below_a_second(dial, ensemble):

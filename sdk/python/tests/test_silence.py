@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from quorate_locks import Lock, _silence
-from quorate_locks._connection import Server
+from quorate_locks._resolver import Server
 from quorate_locks._runtime import Runtime
 from quorate_locks._silence import Round
 from support import LIMIT_S, logged, take

@@ -4,12 +4,13 @@ Responses and watches bypass kazoo's callback threads, so a callback that blocks
 """
 
 import contextlib
+import random
 import socket
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from kazoo import exceptions
 from kazoo.client import KazooClient
@@ -18,14 +19,10 @@ from kazoo.protocol.states import KeeperState
 
 from ._errors import UnusableClient
 from ._loop import has_green_threads, now, start_thread
+from ._resolver import Resolver, Server
 
 _TLS_SETTINGS = ("use_ssl", "keyfile", "certfile", "ca", "keyfile_password", "verify_certs")
-
-
-class Server(NamedTuple):
-    host: str
-    ip: str
-    port: int
+_REPLACED = ("_read_socket", "_connect_attempt", "_authenticate_with_sasl", "_expand_client_hosts")
 
 
 class Watcher:
@@ -104,11 +101,13 @@ class Connection:
         self._dial: tuple[Future[socket.socket], tuple[str, int]] | None = None
         self._preferred: Server | None = None
         inner, handler = self._inner, client.handler
-        if not all(hasattr(inner, it) for it in ("_read_socket", "_connect_attempt", "_authenticate_with_sasl")):
+        if not all(hasattr(inner, it) for it in _REPLACED):
             raise UnusableClient("cannot observe the connection of this kazoo: use version 2.10 or 2.11")
         self._read, inner._read_socket = inner._read_socket, self._read_socket
         self._attempt, inner._connect_attempt = inner._connect_attempt, self._connect_attempt
         self._log_in, inner._authenticate_with_sasl = inner._authenticate_with_sasl, self._authenticate_with_sasl
+        self._resolver, inner._expand_client_hosts = Resolver(client), self.servers
+        self._resolver.refresh()
         inner.handler = Handler(handler, select=self._select, create_connection=self._create_connection)
         if getattr(handler.dispatch_callback, "func", None) is not _dispatch:
             handler.dispatch_callback = partial(_dispatch, handler.dispatch_callback)
@@ -144,13 +143,11 @@ class Connection:
         except OSError:
             return None
 
-    def servers(self) -> set[Server]:
-        """Resolves the connect string, which can block."""
-        servers = set()
-        for host, port in self._client.hosts:
-            with contextlib.suppress(socket.gaierror):
-                found = socket.getaddrinfo(host, port, proto=socket.IPPROTO_TCP)
-                servers |= {Server(host, str(address[0]), int(address[1])) for *_, address in found}
+    def servers(self) -> list[Server]:
+        """Resolves the connect string, which can block. kazoo calls this for each round of connection attempts."""
+        servers = self._resolver.resolve()
+        if self._client.randomize_hosts:
+            random.shuffle(servers)
         return servers
 
     def open(self, server: Server, timeout_s: float) -> socket.socket:

@@ -12,8 +12,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-from ._connection import Connection, Server
+from ._connection import Connection
 from ._loop import log, now, start_thread
+from ._resolver import Server
 
 # Parts of the session timeout: the interval between probes, and a gap between observations that is a pause.
 PROBE, _PAUSE = 1 / 8, 1 / 16

@@ -1,32 +1,103 @@
 package io.quorate.locks;
 
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.UnknownHostException;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.regex.Pattern;
 
 /**
  * Finds the current addresses of a server's name. The JVM caches a lookup for 30 s, which can outlast a rollout, and only
  * has a global setting for that. Its cache distinguishes upper and lower case and DNS does not, so each lookup varies the case.
  */
 final class Addresses {
+    static final Addresses SYSTEM = new Addresses(Addresses::lookUp);
+
+    /** How long a slow lookup delays an attempt. Its response then serves the next one. */
+    private static final long WAIT_NS = 200_000_000;
+    /** The C libraries' texts for EAI_AGAIN, which Java exposes in no other way. */
+    private static final Pattern TEMPORARY = Pattern.compile("Temporary failure|Try again");
     /** The names that have resolved to the same addresses in both cases. Some resolvers match /etc/hosts exactly. */
     private static final Set<String> CASE_INSENSITIVE = ConcurrentHashMap.newKeySet();
 
-    private Addresses() { }
+    /** Looks one host name up. */
+    interface Lookup {
+        List<InetAddress> of(String host) throws UnknownHostException;
+    }
 
-    static List<InetSocketAddress> resolve(InetSocketAddress server) throws UnknownHostException {
-        String host = server.getHostString();
+    private final Lookup lookup;
+    private final Map<String, List<InetAddress>> known = new HashMap<>();
+    private final Set<String> pending = new HashSet<>();
+
+    Addresses(Lookup lookup) {
+        this.lookup = lookup;
+    }
+
+    /** Looks the names up concurrently. A slow or failing name server must not delay the move to an address that is known. */
+    synchronized List<InetSocketAddress> resolve(List<InetSocketAddress> servers) {
+        List<String> hosts = new ArrayList<>();
+        for (InetSocketAddress server : servers) {
+            String host = server.getHostString();
+            hosts.add(host);
+            if (!pending.contains(host)) {
+                Session.THREADS.execute(() -> update(host));
+                pending.add(host);
+            }
+        }
+        long deadline = System.nanoTime() + WAIT_NS;
+        try {
+            while (!Collections.disjoint(pending, hosts)) {
+                long leftNs = deadline - System.nanoTime();
+                if (leftNs <= 0 && !Collections.disjoint(known.keySet(), hosts)) {
+                    break;
+                }
+                NANOSECONDS.timedWait(this, leftNs > 0 ? leftNs : WAIT_NS);
+            }
+        } catch (InterruptedException error) {
+            Tenure.LOG.debug("the wait for the lookups was interrupted");
+        }
         List<InetSocketAddress> addresses = new ArrayList<>();
-        for (InetAddress found : lookUp(host)) {
-            addresses.add(named(new InetSocketAddress(found, server.getPort()), host));
+        for (InetSocketAddress server : servers) {
+            for (InetAddress found : known.getOrDefault(server.getHostString(), List.of())) {
+                addresses.add(named(new InetSocketAddress(found, server.getPort()), server.getHostString()));
+            }
         }
         return addresses;
+    }
+
+    private void update(String host) {
+        List<InetAddress> found = null;
+        boolean isTemporary = false;
+        try {
+            found = lookup.of(host);
+        } catch (UnknownHostException error) {
+            Tenure.LOG.debug("cannot resolve {}", host, error);
+            // A failure from the JVM's cache has only the name as its message, and tells nothing new.
+            String message = String.valueOf(error.getMessage());
+            isTemporary = message.equalsIgnoreCase(host) || TEMPORARY.matcher(message).find();
+        } finally {
+            synchronized (this) {
+                if (found != null) {
+                    known.put(host, found);
+                } else if (!isTemporary) {
+                    // The address of a deleted name may pass to another ensemble.
+                    known.remove(host);
+                }
+                pending.remove(host);
+                notifyAll();
+            }
+        }
     }
 
     /** Returns the address with the host name that TLS will verify. */
@@ -44,7 +115,13 @@ final class Addresses {
         if (CASE_INSENSITIVE.contains(host)) {
             return Arrays.asList(InetAddress.getAllByName(inOtherCase(host)));
         }
-        List<InetAddress> exact = Arrays.asList(InetAddress.getAllByName(host));
+        List<InetAddress> exact;
+        try {
+            exact = Arrays.asList(InetAddress.getAllByName(host));
+        } catch (UnknownHostException error) {
+            // The JVM also caches a failure, for 10 s.
+            return Arrays.asList(InetAddress.getAllByName(inOtherCase(host)));
+        }
         try {
             if (!host.contains(":") && exact.containsAll(Arrays.asList(InetAddress.getAllByName(inOtherCase(host))))) {
                 CASE_INSENSITIVE.add(host);

@@ -7,7 +7,6 @@ import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.net.Proxy;
 import java.net.Socket;
-import java.net.UnknownHostException;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -93,18 +92,14 @@ final class Probe {
     }
 
     private void resolve(InetSocketAddress server) {
-        try {
-            for (InetSocketAddress address : Addresses.resolve(server)) {
-                int count = address.equals(current) ? 0 : others.incrementAndGet();
-                if (count == 1) {
-                    Session.THREADS.execute(this::askCurrent);
-                }
-                if (count > 0 && count <= OTHERS_MAX) {
-                    Session.THREADS.execute(() -> askOther(address));
-                }
+        for (InetSocketAddress address : Addresses.SYSTEM.resolve(List.of(server))) {
+            int count = address.equals(current) ? 0 : others.incrementAndGet();
+            if (count == 1) {
+                Session.THREADS.execute(this::askCurrent);
             }
-        } catch (UnknownHostException error) {
-            Tenure.LOG.debug("cannot resolve {}", server, error);
+            if (count > 0 && count <= OTHERS_MAX) {
+                Session.THREADS.execute(() -> askOther(address));
+            }
         }
     }
 

@@ -3,8 +3,6 @@ package io.quorate.locks;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import java.net.InetSocketAddress;
-import java.net.UnknownHostException;
-import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.HashSet;
@@ -75,24 +73,10 @@ final class Servers implements HostProvider {
     }
 
     private InetSocketAddress findUntried() {
-        for (InetSocketAddress server : shuffled(listed)) {
-            try {
-                for (InetSocketAddress address : shuffled(Addresses.resolve(server))) {
-                    if (!tried.contains(address)) {
-                        return address;
-                    }
-                }
-            } catch (UnknownHostException error) {
-                Tenure.LOG.debug("cannot resolve {}", server, error);
-            }
-        }
-        return null;
-    }
-
-    private static List<InetSocketAddress> shuffled(List<InetSocketAddress> addresses) {
-        List<InetSocketAddress> copy = new ArrayList<>(addresses);
-        Collections.shuffle(copy);
-        return copy;
+        List<InetSocketAddress> addresses = Addresses.SYSTEM.resolve(listed);
+        addresses.removeIf(tried::contains);
+        Collections.shuffle(addresses);
+        return addresses.isEmpty() ? null : addresses.get(0);
     }
 
     /** Starts a new round, in which the current server comes last. */
