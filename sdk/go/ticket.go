@@ -52,6 +52,7 @@ type ticketFile struct {
 
 // claimTicketFile takes the file, and returns the ticket of a previous owner if all of its processes have exited.
 func claimTicketFile(path string) (_ *ticketFile, orphan ticket, _ error) {
+	_, missingLock := os.Stat(path + ".lock")
 	unlockOwner, err := lockOwner(path + ".lock")
 	if err == errLocked {
 		return nil, ticket{}, fmt.Errorf("%w: %s belongs to a process that is still running: give each process its own ticket file", ErrTicketInUse, path)
@@ -68,6 +69,9 @@ func claimTicketFile(path string) (_ *ticketFile, orphan ticket, _ error) {
 	case errors.Is(err, fs.ErrNotExist):
 	case orphan.session == 0:
 		slog.Warn("the ticket file has no valid ticket, so any previous session has to expire", "path", path)
+	case missingLock != nil:
+		slog.Warn("the ticket file had no .lock file, so it may be a copy or link whose owner is running, and its session has to expire", "path", path)
+		orphan = ticket{}
 	case !wasFree:
 		slog.Warn("a child of the ticket file's previous owner is still running, so its session has to expire", "path", path)
 		orphan = ticket{}

@@ -115,7 +115,7 @@ func TestATakeoverLogsIn(t *testing.T) {
 	_, err := owner.Create("/held", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
 	check(t, err, nil)
 	// A copy of the file and a client that cannot reconnect stand for a dead process.
-	check(t, errors.Join(os.Link(file, file+"-copy"), link.Close()), nil)
+	check(t, errors.Join(os.Link(file, file+"-copy"), os.WriteFile(file+"-copy.lock", nil, 0o600), link.Close()), nil)
 	successor := mustConnect(t, login, WithTicketFile(file+"-copy"))
 	if exists, _, err := successor.Exists("/held"); exists || err != nil {
 		t.Errorf("got %v, %v", exists, err)
@@ -128,6 +128,14 @@ func TestAnOwnerWhoseChildLivesIsNotTakenOver(t *testing.T) {
 	defer owner.input.Close()
 	owner.kill(t)
 	startOwner(t, ErrNotAcquired.Error(), server, file)
+}
+
+func TestAnOwnerIsNotTakenOverThroughALinkToItsTicket(t *testing.T) {
+	_, server, file := startWithTicket(t)
+	owner := startOwner(t, "holding", server, file)
+	defer owner.input.Close()
+	check(t, os.Symlink(file, file+"-link"), nil)
+	startOwner(t, ErrNotAcquired.Error(), server, file+"-link")
 }
 
 func TestAnOwnerWithOnlyAnFcntlLockIsNotTakenOver(t *testing.T) {
@@ -143,7 +151,7 @@ func TestAUselessTicketIsReplacedAndFollowsNewSessions(t *testing.T) {
 	ensemble, server, file := startWithTicket(t)
 	for at, text := range []string{"damaged", "fcntl:" + ticket{session: -5}.encode()} {
 		file := fmt.Sprint(file, at)
-		check(t, os.WriteFile(file, []byte(text), 0o600), nil)
+		check(t, errors.Join(os.WriteFile(file, []byte(text), 0o600), os.WriteFile(file+".lock", nil, 0o600)), nil)
 		conn := mustConnect(t, WithServers(server), WithTicketFile(file))
 		first := conn.SessionID()
 		ensemble.Expire(first)

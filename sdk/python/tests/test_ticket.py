@@ -89,6 +89,19 @@ def test_a_surviving_child_prevents_the_takeover_but_not_the_restart(start, dial
     assert logged(caplog, "a child of its previous owner")
 
 
+def test_a_link_to_a_running_owners_ticket_closes_nothing(start, dial, ensemble, client, ticket, path):
+    start()
+    (link := ticket.with_name("link")).symlink_to(ticket)
+    dial(ensemble.connect, ticket_file=link)
+    assert contenders(client, path)
+
+
+def test_a_stopped_clients_file_passes_to_the_next_client(dial, ensemble, ticket):
+    dial(ensemble.connect, ticket_file=ticket).stop()
+    session, _ = dial(ensemble.connect, ticket_file=ticket).client_id
+    assert ticket.read_text().startswith(f"{session:x}-")
+
+
 def test_javas_kind_of_lock_excludes_in_both_directions(dial, ensemble, ticket):
     command, pipes = [sys.executable, "-c", JAVA_LOCK, f"{ticket}.lock"], dict.fromkeys(("stdin", "stdout"), -1)
     with subprocess.Popen(command, **pipes) as java:
@@ -105,6 +118,7 @@ def test_javas_kind_of_lock_excludes_in_both_directions(dial, ensemble, ticket):
 @pytest.mark.parametrize("old", [b"\xff", b"", b"fcntl:ffffffffffffff01-fffffffffff-" + b"ab" * 16])
 def test_a_useless_ticket_is_replaced_for_every_session(dial, ensemble, ticket, old):
     ticket.write_bytes(old)
+    ticket.with_suffix(".lock").touch()
     client = dial(ensemble.connect, ticket_file=ticket)
     first = client.client_id
     assert ticket.read_text() == f"{first[0]:x}-0-{first[1].hex()}\n"

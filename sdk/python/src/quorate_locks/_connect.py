@@ -26,7 +26,7 @@ def connect(
     `servers` is a connect string, and defaults to QUORATE_SERVER, or else 127.0.0.1:2181. TLS and login come from
     QUORATE_CA, QUORATE_CERT, QUORATE_KEY, QUORATE_SERVER_NAME and QUORATE_AUTH. `options` are those of `KazooClient`.
     With `ticket_file`, this closes the session of the file's previous owner, which must have exited, and keeps the
-    file until this process exits.
+    file until this process exits, or connects with it again after stopping the client.
 
     Raises `Unavailable` after one session timeout without a session, `InvalidSettings`, or `TicketInUse`.
     """

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Self
 
 from kazoo.client import KazooClient
+from kazoo.protocol.states import KeeperState
 
 from ._errors import InvalidSettings, TicketInUse
 from ._loop import log, start_thread
@@ -26,9 +27,12 @@ if sys.platform != "win32":
 _TICKET = re.compile(rb"(?:fcntl:)?([0-9a-fA-F]{1,16})-[0-9a-fA-F]{1,16}-([0-9a-fA-F]{32})")
 # The descriptors of FILE.lock. A forked child closes them, or it would prevent the restart of its parent.
 _owned: set[int] = set()
+# This process's owner of each path.
+_latest: dict[str, "TicketFile"] = {}
 
 
 def _disown() -> None:
+    _latest.clear()
     while _owned:
         os.close(_owned.pop())
 
@@ -38,14 +42,15 @@ if sys.platform != "win32":
 
 
 class TicketFile:
-    """Entering takes the file. It stays taken until the process exits, unless the block raises."""
+    """Entering takes the file, unless the block raises. Once its client is stopped, this process can take it again."""
 
     def __init__(self, path: str) -> None:
         self._path, self._pid = os.path.abspath(path), os.getpid()
         self._descriptors: list[int] = []
         self._mutex = threading.Lock()
         self._saved: object = None
-        self._has_orphans = False
+        # Why the previous owner's work may still be running.
+        self._doubt = ""
         # The client whose sessions the file will follow.
         self.client: KazooClient = None
 
@@ -60,13 +65,11 @@ class TicketFile:
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         if error is None:
+            _latest[self._path] = self
             return
+        self._release()
         if self.client:
-            self.client.remove_listener(self._on_state)
             start_thread("stop", discard, self.client)
-        for descriptor in self._descriptors:
-            _owned.discard(descriptor)
-            os.close(descriptor)
         if isinstance(error, BlockingIOError):
             advice = "give each client its own ticket file"
             raise TicketInUse(f"{self._path} belongs to a process that is still running: {advice}") from None
@@ -74,7 +77,19 @@ class TicketFile:
             advice = "choose a file in a local directory that this user can write"
             raise InvalidSettings(f"cannot use the ticket file {self._path}: {error}: {advice}") from error
 
+    def _release(self) -> None:
+        if self.client:
+            self.client.remove_listener(self._on_state)
+        for descriptor in self._descriptors:
+            _owned.discard(descriptor)
+            os.close(descriptor)
+
     def _lock(self) -> None:
+        previous = _latest.get(self._path)
+        if previous and previous.client.client_state == KeeperState.CLOSED and (own := _latest.pop(self._path, None)):
+            own._release()
+        if not os.path.exists(self._path + ".lock"):
+            self._doubt = "it had no .lock file, so it may be a copy or link whose owner is running"
         _owned.add(owner := self._open(".lock"))
         fcntl.flock(owner, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if sys.platform == "linux":
@@ -84,7 +99,7 @@ class TicketFile:
         try:
             fcntl.flock(busy, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            self._has_orphans = True
+            self._doubt = "a child of its previous owner is still running"
         fcntl.flock(busy, fcntl.LOCK_SH | fcntl.LOCK_NB)
 
     def _open(self, suffix: str) -> int:
@@ -99,8 +114,8 @@ class TicketFile:
             return None
         except OSError:
             ticket = None
-        if not ticket or self._has_orphans:
-            reason = "a child of its previous owner is still running" if ticket else "it holds no valid ticket"
+        if not ticket or self._doubt:
+            reason = self._doubt if ticket else "it holds no valid ticket"
             log.warning("cannot close the session in %s, so it has to expire: %s", self._path, reason)
             return None
         return int.from_bytes(int(ticket[1], 16).to_bytes(8), signed=True), bytes.fromhex(ticket[2].decode())
