@@ -1,4 +1,4 @@
-package jobs
+package main
 
 // Calls the functions of docs/recipes/go.md.
 
