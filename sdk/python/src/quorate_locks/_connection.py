@@ -16,6 +16,7 @@ from kazoo import exceptions
 from kazoo.client import KazooClient
 from kazoo.protocol.connection import STOP_CONNECTING
 from kazoo.protocol.states import KeeperState
+from kazoo.retry import KazooRetry
 
 from ._errors import UnusableClient
 from ._loop import has_green_threads, now, start_thread
@@ -43,7 +44,7 @@ class Call:
         self._on_done = [on_done]
         self._outcome: Any = None
         self.sent_at = now()
-        self.queue: object = None
+        self.session: object = None
 
     def set(self, outcome: object) -> None:
         """Only the first outcome counts."""
@@ -100,6 +101,7 @@ class Connection:
         self.negotiated_s = self.received_at = 0.0
         self._dial: tuple[Future[socket.socket], tuple[str, int]] | None = None
         self._preferred: Server | None = None
+        self._link: socket.socket | None = None
         inner, handler = self._inner, client.handler
         if not all(hasattr(inner, it) for it in _REPLACED):
             raise UnusableClient("cannot observe the connection of this kazoo: use version 2.10 or 2.11")
@@ -122,22 +124,22 @@ class Connection:
         return self._inner._connection_routine is threading.current_thread()
 
     def send(self, call: Call) -> None:
-        call.sent_at, call.queue = now(), self._client._queue
-        if self._client.connected:
+        call.sent_at, call.session = now(), self._client.client_id
+        if call.session:
             self._client._call(call.request, call)
         else:
             call.set(exceptions.ConnectionLoss())
 
     def fail_if_dropped(self, call: Call) -> None:
         """kazoo replaces its queue when a session ends, and forgets a request that arrives at that moment."""
-        if call.queue is not self._client._queue or self.is_closed:
+        if call.session != self._client.client_id:
             call.set(exceptions.ConnectionLoss())
 
     def current(self) -> tuple[object, tuple[str, int]] | None:
         """Returns the socket, or the attempt to open one, and the server's address."""
         if dial := self._dial:
             return dial
-        link = self._inner._socket
+        link = self._link
         try:
             return (link, link.getpeername()[:2]) if link else None
         except OSError:
@@ -184,22 +186,25 @@ class Connection:
                 raise error.__cause__ from None
             raise
 
-    def _select(self, *arguments: object) -> Any:
-        ready = self._client.handler.select(*arguments)
-        if self._inner._socket in ready[0]:
+    def _select(self, readers: list[socket.socket], writers: list[socket.socket], *others: object) -> Any:
+        # kazoo lists the server's socket first.
+        self._link = (readers or writers)[0]
+        ready = self._client.handler.select(readers, writers, *others)
+        if self._link in ready[0]:
             self.received_at = now()
         return ready
 
-    def _connect_attempt(self, host: str, ip: str, port: int, retry: object) -> object:
+    def _connect_attempt(self, host: str, ip: str, port: int, retry: KazooRetry) -> object:
         """Returns when the connection has ended, with a true value if kazoo must stop connecting."""
         return self._steer(retry) or self._attempt(host, ip, port, retry) or self._steer(retry)
 
-    def _steer(self, retry: object) -> object:
-        while (server := self._preferred) and not self._client._stopped.is_set():
+    def _steer(self, retry: KazooRetry) -> object:
+        """The retry's `interrupt` returns true once the client is stopped."""
+        while (server := self._preferred) and not retry.interrupt():
             self._preferred = None
             if status := self._attempt(*server, retry):
                 return status
-        return self._client._stopped.is_set() and STOP_CONNECTING
+        return retry.interrupt() and STOP_CONNECTING
 
     def _create_connection(self, address: tuple[str, int], **settings: object) -> socket.socket:
         """Connects on another thread, because `move` cannot interrupt a TCP or TLS handshake."""

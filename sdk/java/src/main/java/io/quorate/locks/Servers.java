@@ -38,6 +38,11 @@ final class Servers implements HostProvider {
         preferred.set(address);
     }
 
+    /** Returns the address of the latest attempt, or null. */
+    InetSocketAddress last() {
+        return last;
+    }
+
     @Override
     public int size() {
         return Math.max(ATTEMPTS_MIN, listed.size());

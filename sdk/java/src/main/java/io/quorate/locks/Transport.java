@@ -60,8 +60,14 @@ final class Transport {
             return (InetSocketAddress) ((SocketChannel) ((SelectionKey) current).channel()).getRemoteAddress();
         }
         Object connected = ((Channel) current).remoteAddress();
+        if (connected != null) {
+            return (InetSocketAddress) connected;
+        }
+        if (handle instanceof Handle) {
+            return ((Handle) handle).servers().last();
+        }
         Field requested = find(current, "requestedRemoteAddress");
-        return (InetSocketAddress) (connected != null || requested == null ? connected : requested.get(current));
+        return requested == null ? null : (InetSocketAddress) requested.get(current);
     }
 
     /** Makes the client drop the socket, and resume its session at {@code next}. */
