@@ -55,20 +55,34 @@ class SecurityTest {
         });
     }
 
-    @Test
-    void theVariablesSecureTheConnection() throws Exception {
+    private Process serve(String... settings) throws Exception {
         assertEquals(0, quorate("certs", "init").waitFor());
         try (ServerSocket free = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
             port = free.getLocalPort();
         }
+        return quorate("serve", file("zoo.cfg", String.join("\n", "dataDir=" + directory.resolve("data"),
+                "admin.enableServer=false", "secureClientPort=" + port, "secureClientPortAddress=127.0.0.1",
+                "ssl.keyStore.location=" + directory + "/certs/localhost.pem",
+                "ssl.trustStore.location=" + directory + "/certs/ca.pem", String.join("\n", settings))));
+    }
+
+    @Test
+    void aServerWithoutTls13IsAccepted() throws Exception {
+        Process server = serve("ssl.enabledProtocols=TLSv1.2");
+        try {
+            assertTrue(connect(Map.of()).join().contains("x509"));
+        } finally {
+            server.destroyForcibly().waitFor();
+        }
+    }
+
+    @Test
+    void theVariablesSecureTheConnection() throws Exception {
         String module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
         String jaas = file("jaas.conf", "Server { " + module + " user_ann=\"secret\"; };\n"
                 + "Other { " + module + " username=\"ann\" password=\"secret\"; };\n");
-        Process server = quorate("serve", file("zoo.cfg", String.join("\n", "dataDir=" + directory.resolve("data"),
-                "admin.enableServer=false", "secureClientPort=" + port, "secureClientPortAddress=127.0.0.1",
-                "ssl.keyStore.location=" + directory + "/certs/localhost.pem",
-                "ssl.trustStore.location=" + directory + "/certs/ca.pem", "java.security.auth.login.config=" + jaas,
-                "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n")));
+        Process server = serve("java.security.auth.login.config=" + jaas,
+                "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider");
         try {
             assertTrue(connect(Map.of()).join().contains("x509"));
             CompletableFuture<List<String>> wrongName = connect(Map.of("QUORATE_SERVER_NAME", "other.invalid"));
