@@ -7,11 +7,11 @@ import threading
 from types import SimpleNamespace
 
 import pytest
-from quorate_locks import Lock, _silence
+from quorate_locks import Lock, Stopped, _silence
 from quorate_locks._resolver import Server
 from quorate_locks._runtime import Runtime
 from quorate_locks._silence import Round
-from support import LIMIT_S, logged, take
+from support import LIMIT_S, logged, take, wait_until
 
 
 @pytest.mark.parametrize(
@@ -70,6 +70,19 @@ def test_a_holder_moves_to_the_server_that_answers_unless_that_is_disabled(ensem
     also_frozen.cut()
     assert states == ["SUSPENDED", "CONNECTED"]
     assert len(logged(caplog, frozen.connect)) == 1 and not logged(caplog, also_frozen.connect)
+
+
+def test_the_option_also_keeps_a_client_from_connect_in_its_handshake(ensemble, dial, path, caplog):
+    first, frozen = ensemble.link(), ensemble.link()
+    frozen.freeze()
+    client = dial(f"{first.connect},{frozen.connect},{ensemble.connect}", timeout=10, randomize_hosts=False)
+    states = []
+    client.add_listener(states.append)
+    with contextlib.suppress(Stopped), Lock(client, path, leave_silent_server=False, exit_on_overrun=False).hold():
+        first.cut()
+        wait_until(lambda: "CONNECTED" in states)
+    frozen.cut()
+    assert not logged(caplog, f"leaving the silent server {frozen.connect}")
 
 
 def test_a_short_limit_takes_a_free_lock_beside_a_silent_server(ensemble, connect, path):

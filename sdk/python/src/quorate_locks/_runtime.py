@@ -97,9 +97,9 @@ class Runtime:
         self.failover.tick(session.pending, bool(session.connected_id), session.timeout_s)
 
     def _may_leave(self) -> bool:
-        if self.leaves_handshakes and not (self.session.connected_id and self.connection.negotiated_s):
-            return True
-        return any(tenure.target.may_leave for tenure in self.tenures.copy())
+        if tenures := self.tenures.copy():
+            return any(tenure.target.may_leave for tenure in tenures)
+        return self.leaves_handshakes and not (self.session.connected_id and self.connection.negotiated_s)
 
     def _on_heartbeat(self) -> None:
         self.failover.silence.moves = 0
