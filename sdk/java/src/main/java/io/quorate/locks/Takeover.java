@@ -19,6 +19,7 @@ import org.apache.zookeeper.data.Stat;
 final class Takeover implements Runnable {
     /** How long recording the cause may delay the release of the locks. */
     private static final long REPORT_MS = 1000;
+    private static final long POLL_MS = 5;
 
     private final Ticket ticket;
     private final String servers;
@@ -52,9 +53,23 @@ final class Takeover implements Runnable {
                 CompletableFuture.runAsync(() -> reportKilled(handle), Session.THREADS).exceptionally(error -> null)
                         .completeOnTimeout(null, REPORT_MS, MILLISECONDS).join();
             }
-            handle.close();
+            close(handle);
         } catch (IOException | InterruptedException | RuntimeException error) {
             Tenure.LOG.warn("cannot close the session 0x{}, so it has to expire", Long.toHexString(ticket.session), error);
+        }
+    }
+
+    /** Returns when the server has responded. The client's own method then sleeps for 100 ms, which would delay startup. */
+    private static void close(ZooKeeper handle) throws InterruptedException {
+        Session.THREADS.execute(() -> {
+            try {
+                handle.close();
+            } catch (InterruptedException error) {
+                Tenure.LOG.debug("closing the previous session was interrupted");
+            }
+        });
+        while (handle.getState().isAlive()) {
+            MILLISECONDS.sleep(POLL_MS);
         }
     }
 
