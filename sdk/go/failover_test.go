@@ -15,6 +15,28 @@ import (
 	"quorate/sdk/go/quoratetest"
 )
 
+func TestSlowWritesPreventAMoveOnlyThroughOneAddress(t *testing.T) {
+	dial := func(_, address string, _ time.Duration) (net.Conn, error) {
+		if address == "hung" {
+			return nil, context.DeadlineExceeded
+		}
+		client, server := net.Pipe()
+		go func() {
+			defer server.Close()
+			_, _ = server.Read(make([]byte, 4))
+			_, _ = io.WriteString(server, "Mode: follower\nWrites: slow\n")
+		}()
+		return client, nil
+	}
+	for current, isSingle := range map[string]bool{"slow": true, "hung": false} {
+		round := startProbes(dial, current, []string{current, "slow"}, 0, time.Minute)
+		eventually(func() bool { return round.currentResponds.Load() || round.serving.Load() != nil })
+		if round.cancel(); round.currentResponds.Load() != isSingle {
+			t.Errorf("on %s, the current server responds: %v", current, !isSingle)
+		}
+	}
+}
+
 func TestProbesAreClassified(t *testing.T) {
 	for reply, want := range map[string]bool{
 		"Zookeeper version: 3\n":                                      true,

@@ -47,7 +47,8 @@ func startProbes(dial zk.Dialer, current string, servers []string, moves int, li
 			reply, err := probe(ctx, dial, server, limit)
 			isCurrent := server == current
 			if isSingle {
-				isCurrent = strings.Contains(reply, "Mode: standalone")
+				// A move cannot help if the server has no peers, or if every commit is slow.
+				isCurrent = strings.Contains(reply, "Mode: standalone") || strings.Contains(reply, "Writes: slow")
 			}
 			switch {
 			case !isCurrent && isServing(reply):

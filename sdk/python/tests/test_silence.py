@@ -21,6 +21,8 @@ from support import LIMIT_S, logged, take, wait_until
         (b"Mode: follower", False, False, "other"),
         (b"Mode: follower", False, True, "other"),
         (b"Mode: standalone", False, True, "current"),
+        (b"Mode: follower\nWrites: slow\n", False, True, "current"),
+        (b"Mode: follower\nWrites: slow\n", False, False, "other"),
         (b"", True, False, "current"),
         (b"", False, False, None),
         (b"", False, True, None),

@@ -25,6 +25,8 @@ _DOUBLINGS_MAX = 4
 # a round robin cannot return this client to the silent server twice in a row.
 _BALANCED_PROBES = 3
 _NOT_SERVING = (b"not currently serving", b"Mode: read-only", b"Leader: unknown")
+# Through a single address, these show that a move cannot help: the server has no peers, or every commit is slow.
+_NO_GAIN = (b"Mode: standalone", b"Writes: slow")
 
 Link = Literal["active", "handshake", "silent"]
 
@@ -126,7 +128,7 @@ class Failover:
             return
         if any(sign in reply for sign in _NOT_SERVING):
             return
-        if is_current or (is_only and b"Mode: standalone" in reply):
+        if is_current or (is_only and any(sign in reply for sign in _NO_GAIN)):
             probes.is_current_alive = True
         elif reply:
             probes.other = probes.other or server

@@ -40,7 +40,7 @@ final class Probe {
     private final AtomicReference<InetSocketAddress> other = new AtomicReference<>();
     private volatile boolean hasCurrentAnswered;
 
-    private enum Outcome { SERVING, STANDALONE, CLOSED, UNAVAILABLE }
+    private enum Outcome { SERVING, NO_BETTER, CLOSED, UNAVAILABLE }
 
     Probe(InetSocketAddress current, ZKClientConfig config, long timeoutNs) {
         this.current = current;
@@ -108,10 +108,10 @@ final class Probe {
         hasCurrentAnswered = ask(current) != Outcome.UNAVAILABLE;
     }
 
-    /** A standalone server is the current one, so a new connection would gain nothing. */
+    /** A new connection would gain nothing if the server has no peers, or if every commit is slow. */
     private void askBalancer() {
         Outcome outcome = ask(current);
-        if (outcome == Outcome.STANDALONE) {
+        if (outcome == Outcome.NO_BETTER) {
             hasCurrentAnswered = true;
         } else if (outcome == Outcome.SERVING) {
             other.set(current);
@@ -122,7 +122,7 @@ final class Probe {
     private void askOther(InetSocketAddress address) {
         for (int attempt = 0; attempt < 4 && !closed.isDone() && other() == null; attempt++) {
             Outcome outcome = ask(address);
-            if (outcome == Outcome.SERVING || outcome == Outcome.STANDALONE) {
+            if (outcome == Outcome.SERVING || outcome == Outcome.NO_BETTER) {
                 other.compareAndSet(null, address);
             } else {
                 LockSupport.parkNanos(MILLISECONDS.toNanos(timeoutMs) / 32);
@@ -141,7 +141,7 @@ final class Probe {
             if (hasNoQuorum(reply)) {
                 return Outcome.UNAVAILABLE;
             }
-            return reply.contains("Mode: standalone") ? Outcome.STANDALONE : Outcome.SERVING;
+            return reply.contains("Mode: standalone") || reply.contains("Writes: slow") ? Outcome.NO_BETTER : Outcome.SERVING;
         } catch (IOException | X509Exception error) {
             Tenure.LOG.debug("the probe of {} has failed: {}", address, error.toString());
             return socket.isConnected() ? Outcome.CLOSED : Outcome.UNAVAILABLE;

@@ -120,6 +120,22 @@ class FailoverTest extends ServerTestBase {
     }
 
     @Test
+    void slowWritesPreventAMoveThroughOneAddress() throws Exception {
+        try (ServerSocket balancer = new ServerSocket(0, 4, InetAddress.getByName("127.0.0.1"))) {
+            Probe probe = new Probe((InetSocketAddress) balancer.getLocalSocketAddress(), new ZKClientConfig(),
+                    SECONDS.toNanos(600));
+            probe.start("127.0.0.1:" + balancer.getLocalPort(), 0);
+            try (Socket accepted = balancer.accept()) {
+                accepted.getInputStream().readNBytes(4);
+                accepted.getOutputStream().write("Mode: follower\nWrites: slow\n".getBytes(UTF_8));
+            }
+            await(() -> probe.answers() != Silence.Answers.NONE);
+            assertEquals(Silence.Answers.CURRENT, probe.answers());
+            probe.close();
+        }
+    }
+
+    @Test
     void aServerThatAnswersOrClosesAProbeIsNotSilent() throws Exception {
         for (String reply : List.of("", "srvr is not executed because it is not in the whitelist.")) {
             try (ServerSocket current = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
