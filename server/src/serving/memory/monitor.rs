@@ -116,7 +116,7 @@ impl Monitor<'_> {
                 data_size,
             });
             own.data = own.data.min(self.quorum_bytes_max() - data_size);
-            own.watches = own.watches.min(self.watch_room(reading));
+            own.watches = own.watches.min(self.watch_room(reading, limit));
             *server.replica.affordable.failure.lock() = overfilling.check(reading, own, limit);
             self.act_on(reading, own);
             let is_refused = own.data < 0;
@@ -142,10 +142,10 @@ impl Monitor<'_> {
 
     /// Returns the headroom for watches that leaves room for the data to grow to the enforced capacity. Otherwise writes through
     /// its peers could kill a server that is full of watches.
-    fn watch_room(&self, reading: Reading) -> i64 {
+    fn watch_room(&self, reading: Reading, planning_limit: u64) -> i64 {
         let (server, capacity) = (self.server, self.server.capacity.capacity_bytes());
         // Such a capacity is not enforced, or was set to leave everything to the measurements.
-        if capacity >= reading.limit {
+        if capacity >= planning_limit {
             return i64::MAX;
         }
         let share = signed(server.backstop.watch_bytes_max(capacity));
