@@ -5,8 +5,8 @@
 //!
 //! This server may lag, and its peers admit writes too. So each server has a *window* for the bytes that it has admitted and not
 //! yet applied, and further writes wait for it before they are checked. However far a server lags, the data then exceeds the
-//! capacity by at most the sum of the windows: half of the reserve, or one request per server. Small writes, overwrites and
-//! renewals bypass the window and add to that; only the proposal budget bounds them.
+//! capacity by at most the sum of the windows: half of the reserve, or one request per server. Small writes, such as those of
+//! locks, must not queue behind bulk writes, so they have a second window, a quarter as large. Overwrites need neither.
 
 mod allowance;
 pub(crate) mod growth;
@@ -30,17 +30,16 @@ use crate::membership::capacity::Limit;
 /// The window has this many units, whatever its size in bytes.
 const WINDOW_UNITS: u32 = 1 << 20;
 const WINDOW_BYTES_MIN: u64 = 1 << 20;
-/// Smaller writes, such as those of locks, do not queue behind bulk writes. The proposal budget bounds them in flight.
-const UNQUEUED_BYTES_MAX: u64 = 1 << 10;
+const SMALL_WRITE_BYTES_MAX: u64 = 1 << 10;
 /// The share of the capacity, in percent, beyond which the server warns.
 const WARNING_PERCENT: u64 = 80;
 
 /// A write's part of the window. It must be kept until the write is applied.
 pub(crate) type WindowShare = Option<OwnedSemaphorePermit>;
 
-/// Returns true if a write that adds `bytes` takes a part of the window.
-pub(crate) fn needs_window(bytes: u64) -> bool {
-    bytes > UNQUEUED_BYTES_MAX
+/// Returns true if a write that adds `bytes` uses the window for bulk writes.
+pub(crate) fn is_bulk(bytes: u64) -> bool {
+    bytes > SMALL_WRITE_BYTES_MAX
 }
 
 /// The stored data has reached the capacity.
@@ -121,7 +120,8 @@ pub struct CapacityGuard {
     /// The rule's capacity, for the writes that are far from it.
     capacity_bytes: AtomicU64,
     window_bytes: AtomicU64,
-    window: Arc<Semaphore>,
+    bulk_window: Arc<Semaphore>,
+    small_window: Arc<Semaphore>,
 }
 
 impl Default for CapacityGuard {
@@ -130,7 +130,8 @@ impl Default for CapacityGuard {
             rule: Mutex::default(),
             capacity_bytes: u64::MAX.into(),
             window_bytes: u64::MAX.into(),
-            window: Arc::new(Semaphore::new(WINDOW_UNITS as usize)),
+            bulk_window: Arc::new(Semaphore::new(WINDOW_UNITS as usize)),
+            small_window: Arc::new(Semaphore::new(WINDOW_UNITS as usize / 4)),
         }
     }
 }
@@ -155,13 +156,16 @@ impl CapacityGuard {
         self.window_bytes.load(Relaxed)
     }
 
-    /// A write that is larger than the window takes all of it.
-    fn units(&self, bytes: u64) -> Option<u32> {
-        let units = || {
-            let scaled = bytes.saturating_mul(WINDOW_UNITS.into());
-            u32::try_from(scaled.div_ceil(self.window_bytes())).unwrap_or(u32::MAX)
+    /// Returns the window for a write that adds `bytes`, and the units that it takes. One that is larger takes the whole window.
+    fn window_for(&self, bytes: u64) -> Option<(Arc<Semaphore>, u32)> {
+        let window = match bytes {
+            0 => return None,
+            _ if is_bulk(bytes) => &self.bulk_window,
+            _ => &self.small_window,
         };
-        needs_window(bytes).then(|| units().min(WINDOW_UNITS))
+        let scaled = bytes.saturating_mul(WINDOW_UNITS.into());
+        let units = u32::try_from(scaled.div_ceil(self.window_bytes())).unwrap_or(u32::MAX);
+        Some((Arc::clone(window), units.min(WINDOW_UNITS)))
     }
 
     /// Returns `None` if a write that adds `bytes` has to wait. One that only replaces data never has to; `purpose` is called only
@@ -171,20 +175,17 @@ impl CapacityGuard {
         bytes: u64,
         purpose: impl FnOnce() -> Purpose,
     ) -> Option<WindowShare> {
-        let Some(units) = self.units(bytes) else {
+        let Some((window, units)) = self.window_for(bytes) else {
             return Some(None);
         };
-        let share = Arc::clone(&self.window).try_acquire_many_owned(units).ok();
-        (share.is_some() || purpose() <= Purpose::Renewal).then_some(share)
+        let share = window.try_acquire_many_owned(units).ok();
+        (share.is_some() || purpose() <= Purpose::Overwrite).then_some(share)
     }
 
     /// Waits until the window has room for a write that adds `bytes`. Cancel safe.
     pub(crate) async fn enter(&self, bytes: u64) -> WindowShare {
-        let units = self.units(bytes)?;
-        Arc::clone(&self.window)
-            .acquire_many_owned(units)
-            .await
-            .ok()
+        let (window, units) = self.window_for(bytes)?;
+        window.acquire_many_owned(units).await.ok()
     }
 }
 
@@ -258,8 +259,9 @@ impl Node {
                 .then(|| format!("{usage}: delete data, compact etcd's history, or {remedy}")),
             false => (stored >= bytes / 2).then(|| {
                 format!(
-                    "{usage}, which is not enforced until the data is below half of it, so a burst of writes can overfill a \
-                     server: delete data, {remedy}, or set quorate.capacityBytes on every server"
+                    "{usage}, which is not enforced until the data is below half of it and the watches fit their share, so a \
+                     burst of writes can overfill a server: delete data, {remedy}, or set quorate.capacityBytes above the \
+                     size of the data on every server"
                 )
             }),
         }

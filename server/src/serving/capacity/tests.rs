@@ -70,14 +70,16 @@ fn a_capacity_that_falls_below_the_data_leaves_a_reserve_that_does_not_creep() {
 }
 
 #[test]
-fn bulk_writes_wait_for_the_window_but_small_ones_and_overwrites_do_not() {
+fn bulk_and_small_writes_wait_for_separate_windows_and_overwrites_for_neither() {
     let guard = CapacityGuard::default();
     guard.set(Some(limit(800)), 0, 5);
     let shares = Vec::from_iter(std::iter::from_fn(|| {
         guard.try_enter(MIB - 16, || Purpose::Data)
     }));
     assert_eq!(shares.len(), 10);
-    assert!(guard.try_enter(200, || Purpose::Data).is_some());
+    assert!(guard.try_enter(10_000, || Purpose::Renewal).is_none());
+    let small = std::iter::from_fn(|| guard.try_enter(1_000, || Purpose::Coordination));
+    assert_eq!(Vec::from_iter(small.take(10_000)).len(), 2_621);
     assert!(guard.try_enter(MIB, || Purpose::Overwrite).is_some());
     let mut oversized = Box::pin(guard.enter(100 * MIB));
     assert!(oversized.as_mut().now_or_never().is_none());

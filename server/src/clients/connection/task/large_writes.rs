@@ -4,7 +4,7 @@
 //! write that looks refused waits until those writes are applied, and until this server has applied everything that was
 //! committed when the write arrived. If it is still refused then, that reply is linearizable. Later requests wait behind it.
 //!
-//! Proposing any other write is safe, because the log decides again. A bulk write also waits here for its share of the
+//! Proposing any other write is safe, because the log decides again. A write also waits here for its share of the
 //! [window](crate::serving::capacity).
 
 use std::sync::{Arc, LazyLock};

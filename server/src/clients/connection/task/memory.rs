@@ -7,7 +7,7 @@ use super::super::core::Received;
 use super::Connection;
 use crate::replica::outbox::Disconnect;
 use crate::serving::capacity::growth::{self, Purpose};
-use crate::serving::capacity::{WindowShare, needs_window};
+use crate::serving::capacity::{WindowShare, is_bulk};
 
 /// Returns the bytes that `action` may add to the stored data.
 pub(super) fn growth_of(action: &Action, request_bytes: usize) -> u64 {
@@ -20,10 +20,10 @@ pub(super) fn growth_of(action: &Action, request_bytes: usize) -> u64 {
 }
 
 impl Connection {
-    /// Returns true while a write that needs a share of the window would wait for the client to read earlier responses. It must
+    /// Returns true while a bulk write would wait for the client to read earlier responses. It must
     /// not hold its share meanwhile.
     pub(super) fn is_too_early_for_window(&mut self, bytes: u64) -> bool {
-        needs_window(bytes) && {
+        is_bulk(bytes) && {
             self.answer_locally();
             self.outbox.lock().pending.holds_writes()
         }
@@ -41,7 +41,8 @@ impl Connection {
             self.core.refuse(received, op, ErrorCode::QuotaExceeded);
             return Ok(());
         }
-        self.window_share = share;
+        // Clients that do not read must not fill the window for small writes. Each has at most one such write.
+        self.window_share = share.filter(|_| !self.outbox.lock().pending.holds_writes());
         self.propose_write(received, op, action, request_bytes)
     }
 
