@@ -122,6 +122,15 @@ impl Board {
         report.filter(|it| it.is_current(now))
     }
 
+    /// Returns true if `server` has a current report.
+    pub(crate) fn is_reporting(&self, server: u64, now: Instant) -> bool {
+        let inner = self.inner.lock();
+        inner
+            .reports
+            .get(&server)
+            .is_some_and(|it| it.is_current(now))
+    }
+
     pub(crate) fn set_delivery(
         &self,
         undelivered_for: BTreeMap<u64, Duration>,

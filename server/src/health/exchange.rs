@@ -147,12 +147,17 @@ impl Health {
         self.membership.capacities.send_if_modified(|table| {
             let before = table.clone();
             table.on_status(server, vitals.capacity.as_ref(), vitals.is_settled, leads);
-            if let Some(memory) = vitals.memory.filter(|it| it.data_max < i64::MAX) {
-                let room = memory.data_max.saturating_sub(memory.data_size);
-                let stored = self.replica.stored_bytes();
-                table.on_older_room(server, stored.saturating_add_signed(room));
-            }
-            *table != before
+            let has_changed = *table != before;
+            let bytes_max = vitals.memory.map_or(u64::MAX, |memory| {
+                // Release 0.5 counts the same data as smaller, so only its headroom is comparable.
+                let size = match vitals.capacity {
+                    Some(_) => memory.data_size.unsigned_abs(),
+                    None => self.replica.stored_bytes(),
+                };
+                size.saturating_add_signed(memory.data_max.saturating_sub(memory.data_size))
+            });
+            table.on_measurement(server, bytes_max);
+            has_changed
         });
         self.board.on_report(server, vitals, Instant::now());
     }

@@ -95,8 +95,8 @@ impl Vitals {
     }
 }
 
-/// The size of the data, and how far it may grow on this server. It matters only during a rolling upgrade: release 0.5 has no
-/// capacity, and takes a missing report for unlimited memory.
+/// The size of the data, and how far it may grow on this server. It matters only until the capacity is enforced, as during an
+/// upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemoryReport {
     pub(crate) data_max: i64,

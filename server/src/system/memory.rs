@@ -23,13 +23,6 @@ pub fn capacity_within(limit: u64) -> u64 {
     (limit - FIXED_BYTES_MAX.min(limit / 4)) / 2
 }
 
-/// Estimates the stored bytes at which a server with this capacity from its memory would measure that it is full.
-pub(crate) fn fullest_bytes(capacity: u64) -> u64 {
-    let bytes = capacity.saturating_mul(2);
-    let limit = bytes.saturating_add(FIXED_BYTES_MAX.min(bytes / 3));
-    (limit - reserve_bytes(limit)) / 8 * 7
-}
-
 /// The data is too large for this server. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum DoesNotFit {

@@ -16,7 +16,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::system::memory::{capacity_within, fullest_bytes};
+use crate::system::memory::capacity_within;
 
 /// A disk holds the newest snapshot, the next one, and the log between and during them.
 const DISK_BYTES_PER_BYTE: u64 = 4;
@@ -123,8 +123,10 @@ pub(crate) struct Report {
 pub(crate) struct Table {
     own: u64,
     pub(crate) report: Report,
-    /// The members that run release 0.5, which has no capacity, and the size at which each last expected to be full.
-    older: BTreeMap<u64, u64>,
+    /// The members that run release 0.5, which has no capacity.
+    older: BTreeSet<u64>,
+    /// The size of the data at which each peer last expected its memory to be full.
+    measured: BTreeMap<u64, u64>,
     crowded: BTreeSet<u64>,
 }
 
@@ -133,7 +135,8 @@ impl Table {
         Self {
             own,
             report: Report::default(),
-            older: BTreeMap::new(),
+            older: BTreeSet::new(),
+            measured: BTreeMap::new(),
             crowded: BTreeSet::new(),
         }
     }
@@ -146,7 +149,7 @@ impl Table {
     pub(crate) fn merge(&mut self, report: &Report, overrules: bool) {
         self.report.is_enforced |= report.is_enforced;
         for (server, capacity) in &report.members {
-            if *server != self.own && !self.older.contains_key(server) {
+            if *server != self.own && !self.older.contains(server) {
                 let known = self.report.members.entry(*server).or_insert(*capacity);
                 if overrules {
                     *known = *capacity;
@@ -165,7 +168,7 @@ impl Table {
     ) {
         self.crowded.remove(&server);
         let Some(report) = report else {
-            self.older.insert(server, u64::MAX);
+            self.older.insert(server);
             self.report.members.remove(&server);
             return;
         };
@@ -178,9 +181,9 @@ impl Table {
         }
     }
 
-    /// Notes how far the data may grow on `server`, if that runs release 0.5.
-    pub(crate) fn on_older_room(&mut self, server: u64, bytes: u64) {
-        self.older.entry(server).and_modify(|it| *it = bytes);
+    /// Notes how far the data may grow on `server`, by its own measurement.
+    pub(crate) fn on_measurement(&mut self, server: u64, bytes: u64) {
+        self.measured.insert(server, bytes);
     }
 
     /// Forgets former members.
@@ -188,7 +191,8 @@ impl Table {
         let own = self.own;
         let members = &mut self.report.members;
         members.retain(|server, _| *server == own || peers.contains(server));
-        self.older.retain(|server, _| peers.contains(server));
+        self.older.retain(|server| peers.contains(server));
+        self.measured.retain(|server, _| peers.contains(server));
         self.crowded.retain(|server| peers.contains(server));
     }
 
@@ -199,19 +203,21 @@ impl Table {
         smallest.or_else(|| self.limit_of(self.own))
     }
 
-    /// Returns the size beyond which the data would overfill so many smaller `voters` that no quorum is left. It limits the data
-    /// while no capacity is enforced. Voters that are as large as this server are covered by its own measurements.
-    pub(crate) fn quorum_bytes_max(&self, voters: &BTreeSet<u64>) -> Option<u64> {
-        let own = self.bytes_of(self.own);
-        let size_of = |server: &u64| {
-            let known = self.report.members.get(server);
-            let smaller = known.filter(|it| it.source == Source::Memory && it.bytes < own / 8 * 7);
-            let estimate = smaller.map(|it| fullest_bytes(it.bytes));
-            estimate.or(self.older.get(server).copied())
+    /// Returns the size beyond which the data would overfill so many of the running `voters` that no quorum is left. It limits
+    /// the data while no capacity is enforced.
+    pub(crate) fn quorum_bytes_max(
+        &self,
+        voters: &BTreeSet<u64>,
+        is_running: impl Fn(u64) -> bool,
+    ) -> Option<u64> {
+        let size_of = |server: &u64| match *server == self.own {
+            // Its own measurements limit it anyway.
+            true => Some(&u64::MAX),
+            false => self.measured.get(server).filter(|_| is_running(*server)),
         };
-        let mut sizes = Vec::from_iter(voters.iter().filter_map(size_of));
+        let mut sizes = Vec::from_iter(voters.iter().filter_map(size_of).copied());
         sizes.sort_unstable();
-        sizes.get(voters.len().checked_sub(1)? / 2).copied()
+        sizes.into_iter().nth_back(voters.len() / 2)
     }
 
     fn limit_of(&self, server: u64) -> Option<Limit> {
@@ -238,10 +244,11 @@ impl Table {
             && self.crowded.is_empty();
         let begins = !voters.is_empty() && (fits || voters.iter().all(is_set));
         self.report.is_enforced =
-            (self.report.is_enforced || begins) && !self.older.keys().any(|it| voters.contains(it));
+            (self.report.is_enforced || begins) && self.older.is_disjoint(voters);
     }
 
-    /// Returns why `server` must not become a voter yet, if its vote would leave the ensemble without room even for locks.
+    /// Returns why `server` must not become a voter yet, if the data exceeds even its reserve for locks. The data of a full
+    /// ensemble is within that reserve, and a voter that has lost its disk must be able to rejoin it.
     pub(crate) fn objection(
         &self,
         server: u64,
@@ -250,7 +257,7 @@ impl Table {
     ) -> Option<Objection> {
         let ensemble = self.limit(voters).filter(|_| self.report.is_enforced)?;
         let needed = stored.min(ensemble.capacity.bytes);
-        if voters.contains(&server) || self.older.contains_key(&server) {
+        if voters.contains(&server) || self.older.contains(&server) {
             return None;
         }
         let Some(limit) = self.limit_of(server) else {

@@ -60,16 +60,16 @@ fn the_smallest_voter_sets_the_limit_but_an_observer_does_not() {
 }
 
 #[test]
-fn without_enforcement_the_data_must_fit_a_quorum() {
-    let mib = |table: &Table| table.quorum_bytes_max(&voters()).map(|it| it / MIB);
-    assert_eq!(mib(&table(&[224, 24, 48])), Some(89));
-    assert_eq!(mib(&table(&[224, 48, 224])), None);
-    let mut mixed = table(&[224]);
-    for (server, room) in [(2, 70), (3, 80)] {
-        mixed.on_status(server, None, true, false);
-        mixed.on_older_room(server, room * MIB);
+fn without_enforcement_the_data_must_fit_a_quorum_of_running_voters() {
+    let mut table = table(&[48, 48, 48, 48]);
+    for (server, bytes) in [(2, 70), (3, 80), (4, 90)] {
+        table.on_measurement(server, bytes);
     }
-    assert_eq!(mib(&mixed), Some(80));
+    let without = |down: &[u64]| table.quorum_bytes_max(&voters(), |it| !down.contains(&it));
+    assert_eq!(
+        [without(&[]), without(&[3]), without(&[2, 3])],
+        [Some(80), Some(70), None]
+    );
 }
 
 #[test]

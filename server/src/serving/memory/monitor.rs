@@ -1,4 +1,4 @@
-//! The tasks that measure the process's memory and act on it. Only peers of release 0.5 use these measurements.
+//! The tasks that measure the process's memory and act on it. Peers use the measurements only until the capacity is enforced.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -134,9 +134,11 @@ impl Monitor<'_> {
     }
 
     fn quorum_bytes_max(&self) -> i64 {
-        let voters = self.server.consensus.raft.view().voters();
+        let (view, now) = (self.server.consensus.raft.view(), Instant::now());
+        let is_running = |peer| self.server.health.board.is_reporting(peer, now);
         let table = self.server.membership.capacities.borrow();
-        let bytes = (!table.report.is_enforced).then(|| table.quorum_bytes_max(&voters));
+        let bytes =
+            (!table.report.is_enforced).then(|| table.quorum_bytes_max(&view.voters(), is_running));
         signed(bytes.flatten().unwrap_or(u64::MAX))
     }
 
@@ -251,7 +253,7 @@ fn limit_transient_memory(server: &Node, room_bytes: i64) {
         .extensions()
         .set_affordable_answer(share(6, 4 << 20));
     // A leader holds the writes of all servers, each in several copies, and the log's cache and the history fill up beside them.
-    // Twice the window, because small writes and overwrites pass that by.
+    // Twice the window, because small writes have their own, and overwrites none.
     let window = in_memory(server.capacity.window_bytes().saturating_mul(2));
     server
         .proposal_budget
