@@ -74,7 +74,7 @@ fn words(error: &Error) -> String {
         }
         Some(Reason::QuotaExceeded) => {
             format!(
-                "{target}: a quota or a limit would be exceeded: see 'quorate quota get' and 'quorate limits'"
+                "{target}: a quota, a limit or the ensemble's capacity would be exceeded: see 'quorate quota get', 'quorate limits' and 'quorate health'"
             )
         }
         Some(Reason::Throttled) => format!(

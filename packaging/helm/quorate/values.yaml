@@ -55,6 +55,7 @@ persistence:
   # Without persistence, a replaced pod loses its data and resynchronises from its peers. If all pods lose their data,
   # they wait until you run `quorate bootstrap --container` in each.
   enabled: true
+  # The capacity for data is about a quarter of this, or half of the memory limit if that is less.
   size: 8Gi
   # Defaults to the cluster's default StorageClass.
   storageClass: ""
@@ -142,7 +143,7 @@ resources:
     memory: 512Mi
 
 # The memory limit while `resources` has the default memory request and no memory limit; empty for none. If you change
-# the request, set resources.limits.memory too: without a limit, a server sizes its buffers by the node's memory.
+# the request, set resources.limits.memory too: without a limit, a server sizes its capacity by the node's memory.
 defaultMemoryLimit: 2Gi
 
 rollout:

@@ -1,6 +1,5 @@
 //! Periodic checks of this server's role. A server stops serving once it is removed, and transfers
-//! leadership when it is not a voter, its state has diverged, it is out of memory, or its disk is
-//! slow or full.
+//! leadership when it is not a voter, its state has diverged, or its disk is slow or full.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

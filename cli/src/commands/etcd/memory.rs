@@ -8,6 +8,7 @@ use quorate_state::{
 };
 
 const BASE_MIB: u64 = 200;
+const SPARE_DISK_MIB: u64 = 256;
 
 /// Returns a line for the operator.
 pub(super) fn describe(data_dir: &Path) -> String {
@@ -22,10 +23,12 @@ pub(super) fn describe(data_dir: &Path) -> String {
             let stored_mib = stored_bytes(census).div_ceil(1 << 20);
             format!(
                 "etcd's {} versions and {} leases will take about {stored_mib} MiB: give each server at least {} MiB of memory, \
-                 and more if the data grows",
+                 or {} MiB and {} MiB of disk so that its capacity is enforced and the data may double",
                 census.versions,
                 census.leases,
-                2 * stored_mib + BASE_MIB
+                2 * stored_mib + BASE_MIB,
+                4 * stored_mib + BASE_MIB,
+                8 * stored_mib + SPARE_DISK_MIB
             )
         }
         Err(error) => format!(

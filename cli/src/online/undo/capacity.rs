@@ -24,13 +24,13 @@ fn kib(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 10)
 }
 
-/// Returns why `bytes` of new data do not fit the servers' memory, if they do not.
+/// Returns why `bytes` of new data do not fit the ensemble's capacity, if they do not.
 fn memory_shortage(bytes: u64, free_bytes: Option<u64>) -> Option<String> {
     // The allocator rounds sizes up.
     let needed = bytes + bytes / 8;
     let free = free_bytes.filter(|free| needed > *free)?;
     Some(format!(
-        "the restore needs {} KiB of the servers' memory, and {} KiB are free: delete other data, add memory, or restore less",
+        "the restore needs {} KiB of the ensemble's capacity, and {} KiB are free: delete other data, enlarge the servers, or restore less",
         kib(needed),
         kib(free)
     ))

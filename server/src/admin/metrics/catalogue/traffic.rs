@@ -88,7 +88,7 @@ fn memory(server: &Node, sheet: &mut Sheet) {
     if let Some(limit) = server.capacity_limit() {
         sheet.gauge(
             "quorate_stored_capacity_bytes",
-            "The ensemble's capacity. When quorate_stored_bytes reaches it, writes that add data are rejected.",
+            "The ensemble's capacity. When quorate_stored_bytes reaches it, writes that add data are rejected, unless an upgraded ensemble does not enforce it yet.",
             limit.capacity.bytes,
         );
     }
