@@ -98,12 +98,14 @@ impl Node {
         in_memory(self.memory_budget.etcd)
     }
 
-    /// Estimates the memory of the watches of both ports.
-    pub(crate) fn watch_bytes(&self) -> u64 {
+    /// Estimates the memory of the connections and watches of both ports.
+    pub(crate) fn client_bytes(&self) -> u64 {
         let zookeeper = self
             .replica
             .inspect_watches(|table| table.watch_count() * WATCH_BYTES + table.path_bytes());
-        zookeeper as u64 + self.traffic.etcd_clients().1 * ETCD_WATCH_BYTES
+        let (etcd_connections, etcd_watches) = self.traffic.etcd_clients();
+        let connections = self.replica.connection_count() as u64 + etcd_connections;
+        zookeeper as u64 + etcd_watches * ETCD_WATCH_BYTES + connections * backstop::SESSION_BYTES
     }
 }
 

@@ -141,6 +141,16 @@ fn watches_leave_room_for_the_data_to_reach_its_capacity() {
 
 #[test]
 #[ignore = "CI tier: needs a memory cgroup"]
+fn sessions_count_toward_the_share_but_a_flood_of_watches_leaves_room_for_them() {
+    let scene = Contained::start(&[SMALL_LIMIT_BYTES], &[]);
+    let _watcher = scene.watcher(1, 60 * MIB);
+    let open = || Connection::open(scene.ensemble.address(1), 40_000).ok();
+    let sessions = Vec::from_iter(std::iter::from_fn(open).take(2_000));
+    assert!((300..2_000).contains(&sessions.len()), "{}", sessions.len());
+}
+
+#[test]
+#[ignore = "CI tier: needs a memory cgroup"]
 fn overwrites_that_enlarge_records_leave_room_for_locks() {
     // The records of these values move into the next size class when they are first modified.
     const BYTES: usize = 1_000;

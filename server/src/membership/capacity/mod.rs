@@ -114,7 +114,7 @@ pub(crate) struct Report {
     /// The last known capacity of each member, including the sender.
     pub(crate) members: BTreeMap<u64, Capacity>,
     pub(crate) is_enforced: bool,
-    /// The sender has more watches than it would accept if the capacity were enforced.
+    /// The sender has more connections and watches than it would accept if the capacity were enforced.
     pub(crate) is_crowded: bool,
 }
 

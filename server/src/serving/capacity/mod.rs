@@ -259,7 +259,7 @@ impl Node {
                 .then(|| format!("{usage}: delete data, compact etcd's history, or {remedy}")),
             false => (stored >= bytes / 2).then(|| {
                 format!(
-                    "{usage}, which is not enforced until the data is below half of it and the watches fit their share, so a \
+                    "{usage}, which is not enforced until the data is below half of it and the clients fit their share, so a \
                      burst of writes can overfill a server: delete data, {remedy}, or set quorate.capacityBytes above the \
                      size of the data on every server"
                 )

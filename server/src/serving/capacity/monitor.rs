@@ -112,7 +112,7 @@ async fn enforce(server: &Node, has_clients: bool, changed: &Notify) {
         let (voters, peers) = (view.voters(), view.others());
         let knows_clients = !has_clients || started.elapsed() >= CLIENTS_RETURN_WITHIN;
         let is_crowded = server.capacity_limit().is_some_and(|limit| {
-            server.watch_bytes() > server.backstop.watch_bytes_max(limit.capacity.bytes)
+            server.client_bytes() > server.backstop.client_bytes_max(limit.capacity.bytes)
         });
         let mut enforced = None;
         // Without a notification, which would wake this task again.

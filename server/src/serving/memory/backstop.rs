@@ -15,7 +15,7 @@ use crate::system::memory::capacity_within;
 /// Smaller operations are never refused. A connection may also restore this much of watches, where a refusal costs the connection.
 const SMALL_OPERATION_BYTES: u64 = 256 << 10;
 /// What an idle session takes, with the buffers that no pool counts.
-const SESSION_BYTES: u64 = 8 << 10;
+pub(super) const SESSION_BYTES: u64 = 8 << 10;
 /// Several times what an HTTP connection takes, because its buffers may still grow after the next measurement.
 const CONNECTION_BYTES: u64 = 256 << 10;
 /// Concurrent requests leave one part in this many of their size spare: the connections of rejected ones take memory too.
@@ -154,8 +154,8 @@ impl MemoryGuard {
             || allowance.take(bytes, room.load(Relaxed).max(0).unsigned_abs()) && take(room, bytes)
     }
 
-    /// Returns what watches may take beside data of this capacity: at least an eighth of the memory limit.
-    pub(crate) fn watch_bytes_max(&self, capacity: u64) -> u64 {
+    /// Returns what connections and watches may take beside data of this capacity: at least an eighth of the memory limit.
+    pub(crate) fn client_bytes_max(&self, capacity: u64) -> u64 {
         let limit = self.limit.load(Relaxed);
         let data = capacity.saturating_add(capacity / 4);
         (limit / 4 * 3).saturating_sub(data).max(limit / 8)

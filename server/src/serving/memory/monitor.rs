@@ -116,7 +116,13 @@ impl Monitor<'_> {
                 data_size,
             });
             own.data = own.data.min(self.quorum_bytes_max() - data_size);
-            own.watches = own.watches.min(self.watch_room(reading, limit));
+            if let Some(room) = self.client_room(limit) {
+                let rationed = reading.rationed();
+                // Restored watches may exceed the share, and must not use up the allowances for the watches of locks.
+                own.watches = own.watches.min(room.max(-rationed / 2) + rationed);
+                // Sessions go further, so that a flood of watches keeps no client out.
+                own.clients = own.clients.min(room + 2 * rationed);
+            }
             *server.replica.affordable.failure.lock() = overfilling.check(reading, own, limit);
             self.act_on(reading, own);
             let is_refused = own.data < 0;
@@ -142,17 +148,14 @@ impl Monitor<'_> {
         signed(bytes.flatten().unwrap_or(u64::MAX))
     }
 
-    /// Returns the headroom for watches that leaves room for the data to grow to the enforced capacity. Otherwise writes through
-    /// its peers could kill a server that is full of watches.
-    fn watch_room(&self, reading: Reading, planning_limit: u64) -> i64 {
+    /// Returns what is left of the clients' share, which leaves room for the data to grow to the enforced capacity. Otherwise writes
+    /// through its peers could kill a server that is full of sessions and watches.
+    fn client_room(&self, planning_limit: u64) -> Option<i64> {
         let (server, capacity) = (self.server, self.server.capacity.capacity_bytes());
-        // Such a capacity is not enforced, or was set to leave everything to the measurements.
-        if capacity >= planning_limit {
-            return i64::MAX;
-        }
-        let share = signed(server.backstop.watch_bytes_max(capacity));
-        // Restored watches may exceed the share, and must not use up the allowances for the watches of locks.
-        (share - signed(server.watch_bytes())).max(-reading.rationed() / 2) + reading.rationed()
+        // A larger capacity is not enforced, or was set to leave everything to the measurements.
+        (capacity < planning_limit).then(|| {
+            signed(server.backstop.client_bytes_max(capacity)) - signed(server.client_bytes())
+        })
     }
 
     fn act_on(&self, reading: Reading, own: Headroom) {
