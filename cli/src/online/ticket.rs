@@ -117,6 +117,11 @@ pub(super) async fn close_by_file(cli: &Cli, path: &Path) -> Result<(), Failure>
         session: Option<String>,
         closed: bool,
     }
+    // The owner's locks are beside the file itself, not beside a link to it.
+    let target = std::fs::canonicalize(path)
+        .ok()
+        .filter(|_| path.is_symlink());
+    let path = target.as_deref().unwrap_or(path);
     // Held to the end: a new owner must not put its own ticket into the file meanwhile.
     let claim = path
         .is_file()

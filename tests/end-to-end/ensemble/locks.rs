@@ -150,6 +150,13 @@ fn a_supervisor_closes_a_dead_holders_session_with_its_ticket() {
         let refused = scene.run(1, &[words, &ticket].concat());
         assert_eq!(refused.code, Some(7), "{}", refused.stderr);
     }
+    let link = directory.path().join("link");
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    let refused = scene.run(
+        1,
+        &["sessions", "close", "--ticket-file", link.to_str().unwrap()],
+    );
+    assert_eq!(refused.code, Some(7), "{}", refused.stderr);
     drop(holder);
     scene.until_queue("/e", &[("a", "holds")]);
 
