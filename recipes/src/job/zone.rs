@@ -48,19 +48,21 @@ fn of_file(file: &Path) -> Option<String> {
     let name = target.to_str().and_then(|it| it.rsplit_once("zoneinfo/"));
     let rule = || str::from_utf8(contents.rsplit(|it| *it == b'\n').nth(1)?).ok();
     let zone = name.map(|it| it.1).filter(is_actual).or_else(rule);
-    zone.map(str::to_owned)
+    // The libraries for Go and Java read no rules.
+    zone.map(|it| if it == "UTC0" { UTC } else { it }.to_owned())
 }
 
 #[cfg(all(test, unix))]
 mod tests {
     use super::*;
 
-    /// A file of version 2 with one fixed offset, nine hours east.
-    fn tokyo() -> Vec<u8> {
+    /// A file of version 2 with one fixed offset. `name` has three letters.
+    fn fixed(hours_east: i32, name: &str) -> Vec<u8> {
         let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
-        let offset = (9 * 3600_i32).to_be_bytes();
-        let part = [&b"TZif2"[..], &[0; 15], &counts, &offset, b"\0\0JST\0"].concat();
-        [&part[..], &part, b"\nJST-9\n"].concat()
+        let (offset, zone) = ((hours_east * 3600).to_be_bytes(), format!("\0\0{name}\0"));
+        let part = [&b"TZif2"[..], &[0; 15], &counts, &offset, zone.as_bytes()].concat();
+        let rule = format!("\n{name}{}\n", -hours_east);
+        [&part[..], &part, rule.as_bytes()].concat()
     }
 
     #[test]
@@ -69,7 +71,7 @@ mod tests {
         let linked_to = |name: &str| {
             let target = directory.path().join(name);
             fs::create_dir_all(target.parent().unwrap()).unwrap();
-            fs::write(&target, tokyo()).unwrap();
+            fs::write(&target, fixed(9, "JST")).unwrap();
             let link = directory.path().join(name.replace('/', "-") + ".link");
             std::os::unix::fs::symlink(target, &link).unwrap();
             link.display().to_string()
@@ -86,5 +88,8 @@ mod tests {
         ] {
             assert_eq!(of_setting(setting), expected, "{setting}");
         }
+        let copy = directory.path().join("utc");
+        fs::write(&copy, fixed(0, "UTC")).unwrap();
+        assert_eq!(of_file(&copy).as_deref(), Some(UTC));
     }
 }
