@@ -33,8 +33,8 @@ type Server = (usize, SocketAddr);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Probed {
     Serving,
-    /// The server is serving, and has no peers.
-    Standalone,
+    /// The server is serving, and no peer would respond sooner: it has none, or the whole ensemble commits slowly.
+    NoBetterPeer,
     /// The server refuses connections, or has no quorum.
     Down,
     /// The server has closed the connection, as it does at its connection limit. That proves nothing either way.
@@ -53,8 +53,8 @@ impl Probed {
             Self::Down
         } else if text.is_empty() {
             Self::Closed
-        } else if text.contains("Mode: standalone") {
-            Self::Standalone
+        } else if text.contains("Mode: standalone") || text.contains("Writes: slow") {
+            Self::NoBetterPeer
         } else {
             Self::Serving
         }
@@ -122,7 +122,7 @@ impl Dialer {
             let count = BALANCED_PROBES + usize::from(self.silence.lock().has_odd_moves());
             let probes = (0..count).map(|_| self.until_serving(host, address, pause));
             let found = match first(probes).await {
-                Probed::Standalone => Answers::Current,
+                Probed::NoBetterPeer => Answers::Current,
                 _ => Answers::Other((0, address)),
             };
             *answers.lock() = found;
@@ -212,4 +212,19 @@ fn first<F: Future, I: Iterator<Item = F>>(futures: I) -> impl Future<Output = F
         let mut polls = futures.iter_mut().map(|it| it.as_mut().poll(context));
         polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_of_a_slow_ensemble_is_no_reason_to_move() {
+        let of = |end: &str| Probed::of(format!("Mode: follower\nNode count: 5\n{end}").as_bytes());
+        let ends = ["", "Writes: slow\n", "Leader: unknown\nWrites: slow\n"];
+        assert_eq!(
+            ends.map(of),
+            [Probed::Serving, Probed::NoBetterPeer, Probed::Down]
+        );
+    }
 }

@@ -5,6 +5,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use quorate_protocol::OpCode;
 
@@ -206,6 +207,9 @@ fn ensemble_conf(server: &Node) -> String {
     )
 }
 
+/// With such syncs, resuming a session can take longer than a client with a 10 s timeout waits for a handshake.
+const SLOW_SYNC: Duration = Duration::from_millis(500);
+
 pub(super) fn srvr(server: &Node) -> String {
     // A server whose peers reject its connections keeps serving reads. This line lets lock holders move in time.
     let leader = match server.readiness.leadership() {
@@ -214,7 +218,25 @@ pub(super) fn srvr(server: &Node) -> String {
         }
         _ => "",
     };
-    format!("{}\n{}{leader}", first_lines(server), server_lines(server))
+    // Clients with one balanced address would otherwise take a slow commit for a hung server, and reconnect until they lose their locks.
+    let writes = match quorum_sync_time(server) >= SLOW_SYNC {
+        true => "Writes: slow\n",
+        false => "",
+    };
+    let (first, own) = (first_lines(server), server_lines(server));
+    format!("{first}\n{own}{leader}{writes}")
+}
+
+/// Returns the time within which a majority of the voters has recently synced its log.
+fn quorum_sync_time(server: &Node) -> Duration {
+    let view = server.consensus.raft.view();
+    let of = |voter: u64| match voter == view.server {
+        true => server.log.sync_time(),
+        false => server.consensus.peers.traffic_with(voter).sync_time(),
+    };
+    let mut times = Vec::from_iter(view.voters().into_iter().map(of));
+    times.sort_unstable();
+    times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
 pub(super) fn dirs(server: &Node) -> String {

@@ -63,7 +63,7 @@ pub enum ConsensusError {
 pub struct Consensus {
     pub(crate) raft: Raft,
     contact: Arc<QuorumContact>,
-    peers: Peers,
+    pub(crate) peers: Peers,
     pub(crate) replica: Arc<Replica>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,

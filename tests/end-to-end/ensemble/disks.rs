@@ -4,6 +4,8 @@
 use std::thread;
 use std::time::Duration;
 
+use quorate_tests::client::Connection;
+
 use crate::ensemble::scene::{ensemble, faults, one_or_other, ours};
 use crate::ensemble::words::wait_for;
 
@@ -25,6 +27,23 @@ fn a_slow_disk_of_one_server_holds_nobody_up() {
         thread::sleep(SLOW);
         scene.load();
         assert!(tracer.exit_status().is_none(), "{}", tracer.log_tail());
+    });
+}
+
+#[test]
+#[ignore = "CI tier: needs strace"]
+fn srvr_reports_slow_writes_once_a_quorum_of_the_disks_is_slow() {
+    let Some(mut ensemble) = ours(3) else {
+        return;
+    };
+    ensemble.start().unwrap();
+    let srvr = wait_for(&ensemble, 1, "srvr", |said| said.contains("Mode: "));
+    assert!(!srvr.contains("Writes: slow"), "{srvr}");
+    let _tracers = [2, 3].map(|id| ensemble.spoil_syncs(id, "delay_enter=600000").unwrap());
+    wait_for(&ensemble, 1, "srvr", |said| {
+        // A new session is a write.
+        drop(Connection::open(ensemble.address(1), 10_000));
+        said.ends_with("\nWrites: slow\n")
     });
 }
 
