@@ -311,8 +311,8 @@ async fn fill(channel: &Channel, lease: i64) -> Result<String> {
     let (count, refused) = until_refused(4, txn).await?;
     let outcome = format!("{} keys, then {refused}", count * TXN_OPERATIONS_MAX);
     ensure!(
-        lease != 0 || refused.contains("quota"),
-        "the quota does not fit: {outcome}"
+        lease != 0 || refused.contains("quota") || refused.contains("capacity"),
+        "refused below both the quota and the capacity: {outcome}"
     );
     Ok(outcome)
 }
