@@ -145,8 +145,8 @@ fn sessions_count_toward_the_share_but_a_flood_of_watches_leaves_room_for_them()
     let scene = Contained::start(&[SMALL_LIMIT_BYTES], &[]);
     let _watcher = scene.watcher(1, 60 * MIB);
     let open = || Connection::open(scene.ensemble.address(1), 40_000).ok();
-    let sessions = Vec::from_iter(std::iter::from_fn(open).take(2_000));
-    assert!((300..2_000).contains(&sessions.len()), "{}", sessions.len());
+    let sessions = Vec::from_iter(std::iter::from_fn(open).take(3_000));
+    assert!((300..3_000).contains(&sessions.len()), "{}", sessions.len());
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Handles a client's request to open or resume a session.
 
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -13,9 +14,12 @@ use crate::replica::outbox::{Disconnect, OpenSession};
 use crate::serving::admission::Service;
 use crate::serving::memory::CONNECTIONS_ALWAYS_ADMITTED;
 use crate::serving::room::Writes;
+use crate::system::log_limit::LogLimit;
 
 /// The shortest time that a handshake waits for this replica to catch up with the leader, however short a tick is.
 const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+
+static MEMORY_WARNINGS: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// How a client gets a session.
 pub(super) enum Opening {
@@ -51,6 +55,13 @@ pub(super) async fn open(
         && server.replica.connection_count() > CONNECTIONS_ALWAYS_ADMITTED
         && !server.backstop.admits_session()
     {
+        if let Some(left_out) = MEMORY_WARNINGS.next() {
+            tracing::warn!(
+                left_out,
+                "rejected a new session, because this server has no memory for more clients beside the data's capacity: close \
+                 clients or watches, add memory, or lower quorate.capacityBytes"
+            );
+        }
         server.metrics.connections_rejected.fetch_add(1, Relaxed);
         return Err(Disconnect::Throttled);
     }

@@ -115,14 +115,17 @@ impl Monitor<'_> {
                 data_max,
                 data_size,
             });
-            own.data = own.data.min(self.quorum_bytes_max() - data_size);
             if let Some(room) = self.client_room(limit) {
                 let rationed = reading.rationed();
                 // Restored watches may exceed the share, and must not use up the allowances for the watches of locks.
                 own.watches = own.watches.min(room.max(-rationed / 2) + rationed);
-                // Sessions go further, so that a flood of watches keeps no client out.
-                own.clients = own.clients.min(room + 2 * rationed);
+                // Sessions go further, so that watches keep no client out, and as far as the memory really allows: after a
+                // failover, the clients of three servers are on two.
+                let growth = (signed(server.capacity.capacity_bytes()) - data_size).max(0);
+                let spare = own.data - growth / 4 * 5;
+                own.clients = own.clients.min(spare.max(room + 2 * rationed));
             }
+            own.data = own.data.min(self.quorum_bytes_max() - data_size);
             *server.replica.affordable.failure.lock() = overfilling.check(reading, own, limit);
             self.act_on(reading, own);
             let is_refused = own.data < 0;
