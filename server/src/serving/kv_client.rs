@@ -145,12 +145,12 @@ impl KvClient {
         copied_bytes: u64,
     ) -> Result<(), KvError> {
         let bytes = growth::of_kv_request(&write.request).saturating_add(copied_bytes);
-        let guard = &self.server.capacity;
+        let (guard, sizes) = (&self.server.capacity, (self.server.stored_bytes(), bytes));
         write.growth_bytes = bytes;
-        write.window_share = match guard.try_enter(bytes, || self.purpose_of(&write.request, bytes))
+        write.window_share = match guard.try_enter(sizes, || self.purpose_of(&write.request, bytes))
         {
             Some(share) => share,
-            None => Box::pin(tokio::time::timeout(PATIENCE, guard.enter(bytes)))
+            None => Box::pin(tokio::time::timeout(PATIENCE, guard.enter(sizes)))
                 .await
                 .map_err(|_| KvError::Busy)?,
         };

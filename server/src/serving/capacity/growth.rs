@@ -19,7 +19,7 @@ pub(crate) const OPERATION_BYTES: u64 = 128;
 /// What an entry of an ACL takes beside its id.
 const ACL_ENTRY_BYTES: usize = 80;
 /// A larger request is data, whatever it looks like.
-const COORDINATION_BYTES_MAX: usize = 16 << 10;
+pub(super) const COORDINATION_BYTES_MAX: usize = 16 << 10;
 /// The beginning of the data that Quorate's recipes keep in a lock's directory.
 const RECORD_START: &[u8] = br#"{"recipe":"#;
 /// A semaphore's directory has its number of permits.

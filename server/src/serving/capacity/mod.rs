@@ -157,10 +157,13 @@ impl CapacityGuard {
     }
 
     /// Returns the window for a write that adds `bytes`, and the units that it takes. One that is larger takes the whole window.
-    fn window_for(&self, bytes: u64) -> Option<(Arc<Semaphore>, u32)> {
+    fn window_for(&self, (stored, bytes): (u64, u64)) -> Option<(Arc<Semaphore>, u32)> {
+        // The shares of the reserve leave room only for the small windows.
+        let may_use_reserve =
+            stored >= self.capacity_bytes() && bytes <= growth::COORDINATION_BYTES_MAX as u64;
         let window = match bytes {
             0 => return None,
-            _ if is_bulk(bytes) => &self.bulk_window,
+            _ if is_bulk(bytes) && !may_use_reserve => &self.bulk_window,
             _ => &self.small_window,
         };
         let scaled = bytes.saturating_mul(WINDOW_UNITS.into());
@@ -168,23 +171,23 @@ impl CapacityGuard {
         Some((Arc::clone(window), units.min(WINDOW_UNITS)))
     }
 
-    /// Returns `None` if a write that adds `bytes` has to wait. One that only replaces data never has to; `purpose` is called only
-    /// if the window is full.
+    /// `sizes` are those of the stored data and of what a write adds. Returns `None` if the write has to wait. One that only replaces
+    /// data never has to; `purpose` is called only if the window is full.
     pub(crate) fn try_enter(
         &self,
-        bytes: u64,
+        sizes: (u64, u64),
         purpose: impl FnOnce() -> Purpose,
     ) -> Option<WindowShare> {
-        let Some((window, units)) = self.window_for(bytes) else {
+        let Some((window, units)) = self.window_for(sizes) else {
             return Some(None);
         };
         let share = window.try_acquire_many_owned(units).ok();
         (share.is_some() || purpose() <= Purpose::Overwrite).then_some(share)
     }
 
-    /// Waits until the window has room for a write that adds `bytes`. Cancel safe.
-    pub(crate) async fn enter(&self, bytes: u64) -> WindowShare {
-        let (window, units) = self.window_for(bytes)?;
+    /// Waits until the window has room for a write. Cancel safe.
+    pub(crate) async fn enter(&self, sizes: (u64, u64)) -> WindowShare {
+        let (window, units) = self.window_for(sizes)?;
         window.acquire_many_owned(units).await.ok()
     }
 }

@@ -74,14 +74,16 @@ fn bulk_and_small_writes_wait_for_separate_windows_and_overwrites_for_neither() 
     let guard = CapacityGuard::default();
     guard.set(Some(limit(800)), 0, 5);
     let shares = Vec::from_iter(std::iter::from_fn(|| {
-        guard.try_enter(MIB - 16, || Purpose::Data)
+        guard.try_enter((0, MIB - 16), || Purpose::Data)
     }));
     assert_eq!(shares.len(), 10);
-    assert!(guard.try_enter(10_000, || Purpose::Renewal).is_none());
-    let small = std::iter::from_fn(|| guard.try_enter(1_000, || Purpose::Coordination));
+    assert!(guard.try_enter((0, 10_000), || Purpose::Renewal).is_none());
+    let in_reserve = guard.try_enter((800 * MIB, 10_000), || Purpose::Renewal);
+    assert!(in_reserve.flatten().is_some());
+    let small = std::iter::from_fn(|| guard.try_enter((0, 1_000), || Purpose::Coordination));
     assert_eq!(Vec::from_iter(small.take(10_000)).len(), 2_621);
-    assert!(guard.try_enter(MIB, || Purpose::Overwrite).is_some());
-    let mut oversized = Box::pin(guard.enter(100 * MIB));
+    assert!(guard.try_enter((0, MIB), || Purpose::Overwrite).is_some());
+    let mut oversized = Box::pin(guard.enter((0, 100 * MIB)));
     assert!(oversized.as_mut().now_or_never().is_none());
     drop(shares);
     assert!(oversized.now_or_never().is_some());

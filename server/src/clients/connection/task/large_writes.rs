@@ -125,7 +125,7 @@ impl Connection {
             Stage::AwaitsWindow(AbortOnDropHandle::new(tasks::spawn(async move {
                 tokio::select! {
                     biased;
-                    share = server.capacity.enter(bytes) => Some(share),
+                    share = server.capacity.enter((server.stored_bytes(), bytes)) => Some(share),
                     () = server.readiness.until_request_is_overdue() => None,
                 }
             })))

@@ -54,7 +54,10 @@ impl Connection {
     ) -> Option<WindowShare> {
         let bytes = growth_of(action, request_bytes);
         let purpose = || self.purpose_of(action, (request_bytes, bytes));
-        self.shared.server.capacity.try_enter(bytes, purpose)
+        let server = &self.shared.server;
+        server
+            .capacity
+            .try_enter((server.stored_bytes(), bytes), purpose)
     }
 
     fn has_room_for(&self, action: &Action, request_bytes: usize) -> bool {
