@@ -106,7 +106,7 @@ impl Rule {
             Purpose::Exempt | Purpose::Overwrite => true,
             Purpose::Renewal => left > reserve / 4 || allowance.take(bytes, left),
             Purpose::Coordination => left > reserve / 2 || allowance.take(bytes, left),
-            Purpose::Directory => allowance.take(bytes, left.saturating_sub(reserve / 8)),
+            Purpose::Directory => allowance.take(bytes, left.saturating_sub(reserve / 16)),
             Purpose::Data => false,
         }
     }

@@ -54,7 +54,7 @@ fn a_flood_of_one_connection_leaves_room_for_the_locks_of_others() {
 fn directories_of_many_connections_leave_room_for_the_contenders_of_existing_locks() {
     let rule = Rule::new(limit(800), 0, None);
     let stored = (0..1_000).fold(800 * MIB, |it, _| flood(rule, it, Purpose::Directory));
-    assert_eq!(stored / MIB, 887);
+    assert_eq!(stored / MIB, 893);
     assert!(admits(rule, stored, 200, Purpose::Coordination));
 }
 
