@@ -38,6 +38,7 @@ const BASE_MIB: u64 = 200;
 const VALUE_BYTES_MAX: usize = 1_570_000;
 const DATA_BYTES_MAX: usize = 1_048_000;
 const RECURSIVE_DELETE_MAX: usize = 10_000;
+const ROOM_KEYS: usize = 80_000;
 /// The etcd port is this far below the client port, at an address of its own.
 const ETCD_PORT_OFFSET: u16 = 5_000;
 const EPHEMERAL: i32 = 1;
@@ -56,8 +57,10 @@ pub(crate) struct MemoryArgs {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Puts small keys until the quota refuses them, with one lease if the flag is set.
+    /// Puts small keys until the quota or the capacity refuses them, with one lease if the flag is set.
     Fill(bool),
+    /// Deletes and compacts some keys, because a full ensemble rejects the znodes of the next steps.
+    MakeRoom,
     Range,
     Hash,
     Snapshot,
@@ -82,12 +85,13 @@ impl Step {
     }
 }
 
-const STEPS: [(&str, Step); 18] = [
-    ("put small keys up to the quota", Step::Fill(false)),
+const STEPS: [(&str, Step); 19] = [
+    ("put small keys until refused", Step::Fill(false)),
     ("range over all keys", Step::Range),
     ("hash", Step::Hash),
     ("snapshot save", Step::Snapshot),
     ("watch streams until refused", Step::WatchStreams),
+    ("delete and compact 80,000 keys", Step::MakeRoom),
     ("200 pipelined setData of 1 MB", Step::LargeZnodeWrites),
     (
         "recursive delete of 10,000 long paths",
@@ -264,6 +268,11 @@ impl Scene {
                 }
                 return fill(&channel, self.lease).await;
             }
+            Step::MakeRoom => {
+                let delete = requests::delete(key(0), key(ROOM_KEYS), false);
+                channel.discard(DELETE_RANGE, &delete).await?;
+                compact(&channel, address).await?;
+            }
             Step::Range => return done_or_refused(channel.discard(RANGE, &all_keys()).await),
             Step::Hash => channel.discard(HASH, &Empty {}).await?,
             Step::Snapshot => channel.discard(SNAPSHOT, &Empty {}).await?,
@@ -299,11 +308,12 @@ impl Scene {
     }
 }
 
+fn key(number: usize) -> Bytes {
+    format!("/keys/{number:010}").into()
+}
+
 async fn fill(channel: &Channel, lease: i64) -> Result<String> {
-    let put = |number: usize| {
-        let key = format!("/keys/{number:010}").into();
-        requests::put(key, "10.0.0.1:8080".into(), lease)
-    };
+    let put = |number: usize| requests::put(key(number), "10.0.0.1:8080".into(), lease);
     let txn = async |number: usize| {
         let numbers = number * TXN_OPERATIONS_MAX..(number + 1) * TXN_OPERATIONS_MAX;
         channel.call(TXN, &requests::txn(numbers.map(put))).await
