@@ -171,6 +171,23 @@ def test_a_name_is_resolved_again_and_a_silent_address_is_left(dial, ensemble, m
     wait_until(lambda: client.client_id not in (None, session))
 
 
+def test_an_address_that_a_name_has_lost_is_not_dialled(dial, ensemble, monkeypatch, path):
+    first, old, new = links = [ensemble.link() for _ in range(3)]
+    addresses, resolve = links[:2], socket.getaddrinfo
+
+    def getaddrinfo(host, port, *arguments, **options):
+        places = [it.connect.split(":") for it in addresses] if host == "ensemble.test" else [(host, port)]
+        return [found for place in places for found in resolve(*place, *arguments, **options)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    client = dial("ensemble.test", timeout=10, randomize_hosts=False)
+    addresses = [new]
+    first.cut()
+    assert take(Lock(client, path), 0)
+    _, (ip, port) = Runtime.of(client, path).connection.current()
+    assert f"{ip}:{port}" == new.connect != old.connect
+
+
 def test_a_holder_moves_to_a_known_address_while_lookups_hang_or_fail(dial, ensemble, monkeypatch, path):
     links, resolve = {name: ensemble.link() for name in ("a.test", "b.test")}, socket.getaddrinfo
     has_ended, errors = threading.Event(), {}

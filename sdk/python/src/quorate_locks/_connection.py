@@ -196,7 +196,12 @@ class Connection:
 
     def _connect_attempt(self, host: str, ip: str, port: int, retry: KazooRetry) -> object:
         """Returns when the connection has ended, with a true value if kazoo must stop connecting."""
-        return self._steer(retry) or self._attempt(host, ip, port, retry) or self._steer(retry)
+        return self._steer(retry) or self._attempt_anew(Server(host, ip, port), retry) or self._steer(retry)
+
+    def _attempt_anew(self, server: Server, retry: KazooRetry) -> object:
+        """kazoo's round spans connections, so its address can be days old, and belong to another ensemble by now."""
+        found = [it for it in self.servers() if it.host == server.host]
+        return self._attempt(*(server if server in found else found[0]), retry) if found else None
 
     def _steer(self, retry: KazooRetry) -> object:
         """The retry's `interrupt` returns true once the client is stopped."""
