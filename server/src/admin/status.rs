@@ -219,7 +219,7 @@ pub(super) fn srvr(server: &Node) -> String {
         _ => "",
     };
     // Clients with one balanced address would otherwise take a slow commit for a hung server, and reconnect until they lose their locks.
-    let writes = match quorum_sync_time(server) >= SLOW_SYNC {
+    let writes = match write_delay(server) >= SLOW_SYNC {
         true => "Writes: slow\n",
         false => "",
     };
@@ -227,8 +227,9 @@ pub(super) fn srvr(server: &Node) -> String {
     format!("{first}\n{own}{leader}{writes}")
 }
 
-/// Returns the time within which a majority of the voters has recently synced its log.
-fn quorum_sync_time(server: &Node) -> Duration {
+/// Returns the time within which a majority of the voters has recently synced its log, or that of this server's own disk if it is
+/// longer. The write in progress counts, because clients decide before a disk that has just slowed down has finished two.
+fn write_delay(server: &Node) -> Duration {
     let view = server.consensus.raft.view();
     let of = |voter: u64| match voter == view.server {
         true => server.log.sync_time(),
@@ -236,7 +237,13 @@ fn quorum_sync_time(server: &Node) -> Duration {
     };
     let mut times = Vec::from_iter(view.voters().into_iter().map(of));
     times.sort_unstable();
-    times.get(times.len() / 2).copied().unwrap_or_default()
+    let of_quorum = times.get(times.len() / 2).copied();
+    let own = server
+        .log
+        .stats()
+        .writing_for
+        .max(Some(server.log.sync_time()));
+    of_quorum.max(own).unwrap_or_default()
 }
 
 pub(super) fn dirs(server: &Node) -> String {
