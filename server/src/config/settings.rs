@@ -125,7 +125,7 @@ pub struct Config {
 
     pub ttl_nodes_enabled: bool,
     pub container_check_interval_ms: u32,
-    pub container_deletes_per_minute_max: u32,
+    pub container_deletes_per_minute_max: Option<NonZeroU32>,
     pub container_never_used_ms: Option<NonZeroU32>,
 
     pub tls: TlsSetup,
@@ -252,7 +252,7 @@ impl Config {
             read_only_mode_enabled: set.is("readonlymode.enabled"),
             ttl_nodes_enabled: set.is("extendedTypesEnabled"),
             container_check_interval_ms: set.number("znode.container.checkIntervalMs"),
-            container_deletes_per_minute_max: set.number("znode.container.maxPerMinute"),
+            container_deletes_per_minute_max: set.limit("znode.container.maxPerMinute"),
             container_never_used_ms: set.limit("znode.container.maxNeverUsedIntervalMs"),
             members: set.members.values().map(|at| at.value.clone()).collect(),
             members_file: set.members_file.clone(),

@@ -39,6 +39,7 @@ use crate::raft::proposals::{Held, Proposals};
 use crate::raft::quorum_contact::QuorumContact;
 use crate::raft::read_index::{ReadIndexWaiter, ReadIndexes};
 use crate::raft::replication::{Forwarders, NewestTerm};
+use crate::raft::types::Proposal;
 use crate::raft::{Author, Role, ServerRun, Stopped, forwarding};
 use crate::replica::Replica;
 use crate::storage::StorageError;
@@ -129,6 +130,16 @@ impl Consensus {
         self.metrics.proposals.fetch_add(1, Relaxed);
         let command = forwarding::screened(&*self.health, command).await;
         forwarding::write(&self.raft, term, command, on_rejection).await
+    }
+
+    /// Proposes a command of this server's own, and waits until it is applied. Returns false if this server does not lead.
+    pub(crate) async fn apply_as_leader(&self, action: Action) -> bool {
+        let Some(command) = self.author.own_command(action) else {
+            return false;
+        };
+        self.metrics.proposals.fetch_add(1, Relaxed);
+        let command = forwarding::screened(&*self.health, command).await;
+        self.raft.client_write(Proposal(command)).await.is_ok()
     }
 
     /// Has the waiter answered once a majority has confirmed a read index that is requested from

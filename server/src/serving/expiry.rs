@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_state::Action;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::node::Node;
@@ -15,7 +16,7 @@ use crate::raft::forwarding::OnRejection;
 use crate::raft::leadership::Leadership;
 use crate::replica::session_tracker::{Overdue, SessionHeartbeat};
 
-/// Paths in one clean-up entry. `State::reapable` bounds their bytes.
+/// Paths in one clean-up entry. `State::reapable` ends their list after 1 MiB.
 const REAPED_PER_ENTRY: usize = 1000;
 
 /// Notifies the heartbeat if the proposed expiry of its session is rejected.
@@ -45,7 +46,7 @@ pub(crate) async fn expire_sessions(server: Arc<Node>, stop: CancellationToken) 
             .map(|due_ms: u64| due_ms.saturating_sub(clock.monotonic_ms()).max(1));
         let pause_ms = until_due.unwrap_or(u64::MAX).min(tick_ms.div_ceil(2));
         tokio::select! {
-            () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
+            () = sleep(Duration::from_millis(pause_ms)) => {}
             () = stop.cancelled() => return,
         }
         let now_ms = clock.monotonic_ms();
@@ -115,51 +116,54 @@ pub(crate) async fn expire_sessions(server: Arc<Node>, stop: CancellationToken) 
 
 /// Proposes the clean-up of empty containers and TTL znodes, until `stop`.
 pub(crate) async fn reap(server: Arc<Node>, stop: CancellationToken) {
-    let Node {
-        replica,
-        consensus,
-        clock,
-        config,
-        ..
-    } = &*server;
-    let interval = Duration::from_millis(config.container_check_interval_ms.into());
-    let never_used_ms = config
-        .container_never_used_ms
-        .map_or(0, |ms| i64::from(u32::from(ms)));
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(interval) => {}
-            () = stop.cancelled() => return,
+    let interval = Duration::from_millis(server.config.container_check_interval_ms.into());
+    let passes = async {
+        loop {
+            sleep(interval).await;
+            reap_due(&server).await;
         }
-        let Leadership::Mine { term } = consensus.leadership() else {
-            continue;
+    };
+    stop.run_until_cancelled(passes).await;
+}
+
+/// Deletes what is due, one entry at a time. Each is followed by a pause as long as it took, which leaves room for other writes.
+async fn reap_due(server: &Node) {
+    let never_used_ms = server.config.container_never_used_ms;
+    let never_used_ms = never_used_ms.map_or(0, |ms| i64::from(ms.get()));
+    let (mut left, mut first) = (per_pass(&server.config), None);
+    while left > 0 && server.log.has_space() {
+        let Leadership::Mine { .. } = server.consensus.leadership() else {
+            return;
         };
-        if !server.log.has_space() {
-            continue;
+        let (begun, now_ms) = (Instant::now(), server.clock.wall_ms());
+        let max = left.min(REAPED_PER_ENTRY);
+        let paths = server
+            .replica
+            .inspect(|state| state.reapable(now_ms, never_used_ms, max));
+        // If the clock has gone back, the last entry may have deleted nothing.
+        if paths.is_empty() || paths.first() == first.as_ref() {
+            return;
         }
-        let max = per_pass(config);
-        let now_ms = clock.wall_ms();
-        let due = replica.inspect(|state| state.reapable(now_ms, never_used_ms, max));
-        for paths in due.chunks(REAPED_PER_ENTRY) {
-            let action = Action::Reap {
-                paths: paths.to_vec(),
-                never_used_ms,
-            };
-            if consensus
-                .propose_as_leader(term, action, None)
-                .await
-                .is_err()
-            {
-                return;
-            }
+        // Otherwise, a pass would never end while locks are in use, and would delete each as soon as it is idle.
+        let is_last = paths.len() < max && paths.iter().map(String::len).sum::<usize>() < 1 << 20;
+        (left, first) = (left - paths.len(), paths.first().cloned());
+        let action = Action::Reap {
+            paths,
+            never_used_ms,
+        };
+        if !server.consensus.apply_as_leader(action).await || is_last {
+            return;
         }
+        sleep(begun.elapsed()).await;
     }
 }
 
 /// Znodes to delete in one pass, within `znode.container.maxPerMinute`; at least one.
 fn per_pass(config: &Config) -> usize {
-    let per_minute = u64::from(config.container_deletes_per_minute_max);
+    let Some(per_minute) = config.container_deletes_per_minute_max else {
+        return usize::MAX;
+    };
     let interval_ms = u64::from(config.container_check_interval_ms);
-    let per_pass = (per_minute * interval_ms / 60_000).max(1);
+    let per_pass = (u64::from(per_minute.get()) * interval_ms / 60_000).max(1);
     usize::try_from(per_pass).unwrap_or(usize::MAX)
 }

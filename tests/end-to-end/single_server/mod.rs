@@ -5,6 +5,7 @@
 
 mod admin_hosts;
 mod clock;
+mod containers;
 mod disk;
 mod durability;
 mod extensions;

@@ -49,7 +49,7 @@ fn a_file_that_says_little_gets_zookeepers_defaults() {
     assert!(!config.read_only_mode_enabled && !config.reconfig_enabled);
     assert!(config.standalone_enabled && config.ttl_nodes_enabled);
     assert_eq!(config.container_check_interval_ms, 60_000);
-    assert_eq!(config.container_deletes_per_minute_max, 10_000);
+    assert_eq!(config.container_deletes_per_minute_max, None);
     assert_eq!(config.container_never_used_ms, None);
 }
 

@@ -219,7 +219,7 @@ quorate.linearizableReads=true => linearizable_reads: true
 enableEagerACLCheck=true => eager_acl_check: true
 extendedTypesEnabled=false => ttl_nodes_enabled: false
 znode.container.checkIntervalMs=100 => container_check_interval_ms: 100
-znode.container.maxPerMinute=20 => container_deletes_per_minute_max: 20
+znode.container.maxPerMinute=20 => container_deletes_per_minute_max: Some(20)
 znode.container.maxNeverUsedIntervalMs=30 => container_never_used_ms: Some(30)
 jute.maxbuffer=0x3fffff => frame_bytes_max: 4194303
 globalOutstandingLimit=40 => requests_outstanding_max: 40, requests_per_connection_max: 10
