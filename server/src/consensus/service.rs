@@ -14,8 +14,8 @@ use crate::health::{digests, features, members, reports};
 use crate::membership::plan::ReconfigRequest;
 use crate::membership::rules::voting::may_vote_early;
 use crate::peers::wire::{
-    Append, Appended, Ballot, LogPosition, Rejoin, SnapshotTaken, Transfer, Transferred, VoteAsked,
-    Voted,
+    Append, Appended, Ballot, Endorsement, LogPosition, Rejoin, SnapshotTaken, Transfer,
+    Transferred, VoteAsked, Voted,
 };
 use crate::peers::{
     ExtraRequest, ExtraResponse, Forwarded, PeerRequest, PeerResponse, Service, ServiceError,
@@ -90,7 +90,11 @@ impl Consensus {
     }
 
     /// Notes the sessions that were active on another server, and confirms that this server leads.
-    async fn serve_read_index(&self, touched: Vec<i64>) -> PeerResponse {
+    async fn serve_read_index(
+        &self,
+        touched: Vec<i64>,
+        endorsed: Option<(u64, Endorsement)>,
+    ) -> PeerResponse {
         if !self.raft.leads() {
             return PeerResponse::NotLeader;
         }
@@ -98,7 +102,12 @@ impl Consensus {
         // Before the confirmation, which has to cover these.
         let now_ms = self.clock.monotonic_ms();
         self.reads.leader.sessions.touch(&touched, now_ms);
-        match self.reads.leader.confirm(&touched).await {
+        let leader = &self.reads.leader;
+        let read = match endorsed {
+            Some((follower, given)) => leader.confirm_endorsed(&touched, follower, given).await,
+            None => leader.confirm(&touched).await,
+        };
+        match read {
             Some(ReadIndex { index, expiring }) => PeerResponse::Confirmed {
                 index,
                 expiring: expiring.into_iter().map(SessionId::get).collect(),
@@ -252,9 +261,16 @@ impl Service for Consensus {
         }))
     }
 
-    async fn answer(&self, _from: u64, request: PeerRequest) -> PeerResponse {
+    async fn answer(&self, from: u64, request: PeerRequest) -> PeerResponse {
         match request {
-            PeerRequest::ReadIndex { touched } => self.serve_read_index(touched).await,
+            PeerRequest::ReadIndex { touched } => self.serve_read_index(touched, None).await,
+            PeerRequest::EndorsedReadIndex {
+                touched,
+                endorsement,
+            } => {
+                self.serve_read_index(touched, Some((from, endorsement)))
+                    .await
+            }
             PeerRequest::Digests => {
                 self.replica.pause().over().await;
                 let digests = self.replica.digests().into_iter();

@@ -206,9 +206,15 @@ impl Consensus {
             replica: Arc::clone(&parts.replica),
             sessions: Arc::clone(&parts.sessions),
             clock: Arc::clone(&parts.clock),
+            electorate: Arc::clone(&applied.roster) as _,
         };
         let (peers, proposals) = (parts.peers.clone(), shared.proposals);
-        let reads = ReadIndexes::new(leader, peers.clone(), parts.touch_interval);
+        let reads = ReadIndexes::new(
+            leader,
+            peers.clone(),
+            Arc::clone(&log),
+            parts.touch_interval,
+        );
         let probe_interval = (heartbeat * PROBE_HEARTBEATS)
             .max(parts.isolation_limit / PROBES_PER_LIMIT_MAX)
             .min(parts.isolation_limit / READ_INDEXES_PER_LIMIT);

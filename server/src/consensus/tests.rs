@@ -715,7 +715,7 @@ async fn follower_renews_quorum_contact_immediately_after_a_leader_change() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_read_index_or_session_handshake_renews_the_quorum_contact_of_a_follower() {
+async fn a_probe_or_session_handshake_renews_the_quorum_contact_of_a_follower() {
     use tokio::io::AsyncWriteExt as _;
 
     let mut ensemble = Ensemble::of_three();
@@ -736,6 +736,12 @@ async fn any_read_index_or_session_handshake_renews_the_quorum_contact_of_a_foll
         tokio::task::yield_now().await;
     }
     renewed(Some(asked_at)).await;
+
+    // A client's read is endorsed, and so shows nothing about the leader's other followers.
+    let before = follower.contact.majority_at();
+    follower.next_read_index().await;
+    follower.reads.count_applied();
+    assert_eq!(follower.contact.majority_at(), before);
 
     let asked_at = tokio::time::Instant::now();
     let address = server.client_address();

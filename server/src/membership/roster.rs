@@ -369,6 +369,14 @@ impl Electorate for Roster {
     fn expected_incarnation(&self, server: u64) -> BoxFuture<'_, Result<Option<u64>, Unreadable>> {
         Box::pin(async move { Ok(self.expectation(server).await?.incarnation()) })
     }
+
+    fn applied_incarnation(&self, server: u64) -> Option<u64> {
+        self.name(server).map(|name| name.incarnation)
+    }
+
+    fn intact_incarnation(&self) -> Option<u64> {
+        (!self.is_joining() && !self.is_rolled_back()).then_some(self.own)
+    }
 }
 
 fn not_yet(error: impl std::fmt::Display) -> Refusal {

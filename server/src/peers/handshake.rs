@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The oldest and the newest supported protocol version. Release 0.5 was the first with version 4.
-pub(crate) const VERSIONS: (u16, u16) = (4, 4);
+pub(crate) const VERSIONS: (u16, u16) = (4, 5);
 
 /// Ends every refusal for lack of a common protocol version, in the logs of both servers.
 pub(super) const UPGRADE_PATH: &str = "releases before 0.5 cannot run beside this one: upgrade all servers through \

@@ -106,6 +106,28 @@ pub enum Appended {
     Conflict,
     /// There is a newer leader or candidate.
     Outvoted(Ballot),
+    /// A `Conflict`, with the follower's last committed entry and its last entry. Since version 5.
+    ConflictAt {
+        committed: Option<LogPosition>,
+        last: Option<LogPosition>,
+    },
+}
+
+impl Appended {
+    /// Returns the response in a form that a peer with this protocol version can decode.
+    pub(super) fn for_version(self, version: u16) -> Self {
+        match self {
+            Self::ConflictAt { .. } if version < 5 => Self::Conflict,
+            other => other,
+        }
+    }
+}
+
+/// A follower's statement that it has not voted in a term after `term`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endorsement {
+    pub term: u64,
+    pub incarnation: u64,
 }
 
 /// A candidate requests a vote or a pre-vote.
@@ -164,13 +186,18 @@ pub struct SnapshotTaken {
 }
 
 /// A request to another server on the control lane. The variant names are part of the wire format
-/// and must not change. New requests use `Peers::ask_extra`.
+/// and must not change. Requests of the layers above consensus use `Peers::ask_extra`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// Asks the leader to record activity of these sessions, confirm its leadership, and return its
     /// commit index.
     #[serde(rename = "Round")]
     ReadIndex { touched: Vec<i64> },
+    /// A `ReadIndex` in which the sender counts toward the quorum. Release 0.5 responds with an error.
+    EndorsedReadIndex {
+        touched: Vec<i64>,
+        endorsement: Endorsement,
+    },
     /// Requests the digests of the receiver's state, at the last checkpoints and now.
     Digests,
     /// Reports that a majority has this digest at `zxid`. The receiver stops serving if its own

@@ -54,6 +54,12 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) trait Electorate: HostCheck {
     /// Returns the incarnation of the only data directory that may vote as `server`, if one is known.
     fn expected_incarnation(&self, server: u64) -> BoxFuture<'_, Result<Option<u64>, Unreadable>>;
+
+    /// Returns the incarnation that the applied log names for `server`.
+    fn applied_incarnation(&self, server: u64) -> Option<u64>;
+
+    /// Returns this server's incarnation, unless it is joining or was rolled back, and so may have forgotten a vote.
+    fn intact_incarnation(&self) -> Option<u64>;
 }
 
 /// The log's tail cannot be read now, for instance while a snapshot is installed.

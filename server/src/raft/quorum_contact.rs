@@ -308,4 +308,4 @@ impl Latest {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -1,7 +1,7 @@
 //! Read indexes, which determine the entries that a read must see without writing to the log.
 //!
 //! A server requests the leader's commit index, and the leader confirms its leadership with a
-//! majority. The request begins after the reads that it serves have arrived, and lists the sessions
+//! majority, of which the request itself may be a part (see `endorsement`). The request begins after the reads that it serves have arrived, and lists the sessions
 //! that were active on this server. Once the index is confirmed,
 //!
 //! - a ping may be acknowledged, because the leader has recorded it (unless it arrived too late:
@@ -17,6 +17,7 @@
 //! The ZooKeeper port queues a [`ReadIndexWaiter`] for each request, within each connection's limit. All other reads, such as
 //! those of the etcd API, await a `SharedIndex` and add nothing else to the queue.
 
+mod endorsement;
 mod leader;
 
 use std::collections::VecDeque;
@@ -40,9 +41,11 @@ use super::leadership::Leadership;
 use super::quorum_contact::QuorumContact;
 use super::timings::{READ_INDEX_PATIENCE, READ_INDEX_PAUSE, RESPONSE_TIMEOUT};
 use super::zxids::Zxids;
-use crate::peers::{PeerRequest, PeerResponse, Peers};
+use crate::peers::wire::Endorsement;
+use crate::peers::{PeerError, PeerRequest, PeerResponse, Peers};
 use crate::replica::Replica;
 use crate::replica::outbox::ReplyHandle;
+use crate::storage::log::Log;
 
 /// Maximum number of confirmed read indexes that wait for their entries to be applied.
 const UNAPPLIED_MAX: usize = 1024;
@@ -113,6 +116,9 @@ pub(crate) struct ReadIndexes {
     pub(crate) leader: ReadIndexLeader,
     pub(crate) queue: Arc<ReadIndexQueue>,
     peers: Peers,
+    log: Arc<Log>,
+    /// The last leader that did not know an endorsed request.
+    older_leader: Arc<Mutex<Option<Leadership>>>,
     /// How often to report active sessions to the leader when no client waits.
     flush: Duration,
     /// How long the last successful request took.
@@ -133,11 +139,18 @@ struct Round {
 }
 
 impl ReadIndexes {
-    pub(crate) fn new(leader: ReadIndexLeader, peers: Peers, flush: Duration) -> Self {
+    pub(crate) fn new(
+        leader: ReadIndexLeader,
+        peers: Peers,
+        log: Arc<Log>,
+        flush: Duration,
+    ) -> Self {
         Self {
             leader,
             queue: Arc::default(),
             peers,
+            log,
+            older_leader: Arc::default(),
             flush,
             request_time: Arc::default(),
             failing_since: Arc::default(),
@@ -210,7 +223,7 @@ impl ReadIndexes {
                         begun_ms,
                         flushes,
                     });
-                    requests.push_back(self.request(touched));
+                    requests.push_back(self.request_with(touched, self.endorsement()));
                     overlap_at = Instant::now() + self.overlap_interval();
                 }
                 continue;
@@ -259,11 +272,36 @@ impl ReadIndexes {
     /// Requests one read index from the current leader. `touched` lists the sessions that were
     /// active on this server.
     ///
-    /// Every read index counts as quorum contact, regardless of the caller. On the leader, it
-    /// counts through the heartbeats that confirm it.
+    /// The read index counts as quorum contact. On the leader, it counts through the heartbeats that confirm it.
     pub(crate) async fn request(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
+        self.request_with(touched, None).await
+    }
+
+    /// Must be called after the reads that the request serves have been taken from the queue.
+    fn endorsement(&self) -> Option<Endorsement> {
+        let view = self.leader.raft.view();
+        let Leadership::Other { leader, .. } = view.leadership else {
+            return None;
+        };
+        if !endorsement::is_quorum_with(&view, leader)
+            || *self.older_leader.lock() == Some(view.leadership)
+        {
+            return None;
+        }
+        Some(Endorsement {
+            // The library's view may not show a vote that it has already granted.
+            term: self.log.state().vote?.term,
+            incarnation: self.leader.electorate.intact_incarnation()?,
+        })
+    }
+
+    async fn request_with(
+        &self,
+        touched: Vec<SessionId>,
+        endorsement: Option<Endorsement>,
+    ) -> Option<ReadIndex> {
         let begun = Instant::now();
-        let Some(index) = self.request_from_leader(touched).await else {
+        let Some(index) = self.request_from_leader(touched, endorsement).await else {
             self.failing_since.lock().get_or_insert(begun);
             return None;
         };
@@ -279,13 +317,23 @@ impl ReadIndexes {
         since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
-    async fn request_from_leader(&self, touched: Vec<SessionId>) -> Option<ReadIndex> {
+    async fn request_from_leader(
+        &self,
+        touched: Vec<SessionId>,
+        endorsement: Option<Endorsement>,
+    ) -> Option<ReadIndex> {
         let raft = &self.leader.raft;
         match raft.leadership() {
             Leadership::Mine { .. } => self.leader.confirm(&touched).await,
             now @ Leadership::Other { leader, .. } => {
                 let touched = touched.into_iter().map(SessionId::get).collect();
-                let request = PeerRequest::ReadIndex { touched };
+                let request = match endorsement {
+                    Some(endorsement) => PeerRequest::EndorsedReadIndex {
+                        touched,
+                        endorsement,
+                    },
+                    None => PeerRequest::ReadIndex { touched },
+                };
                 let asked_at = Instant::now();
                 let answered = tokio::select! {
                     biased;
@@ -295,14 +343,20 @@ impl ReadIndexes {
                 };
                 match answered {
                     Ok(PeerResponse::Confirmed { index, expiring }) => {
-                        self.leader.contact.on_confirmed(index, asked_at);
-                        self.count_applied();
+                        if endorsement.is_none() {
+                            self.leader.contact.on_confirmed(index, asked_at);
+                            self.count_applied();
+                        }
                         Some(ReadIndex {
                             index,
                             expiring: expiring.into_iter().filter_map(SessionId::new).collect(),
                         })
                     }
                     Ok(_) => None,
+                    Err(PeerError::Failed { .. }) if endorsement.is_some() => {
+                        *self.older_leader.lock() = Some(now);
+                        None
+                    }
                     Err(error) => {
                         tracing::debug!(%error, leader, "a read index was not confirmed");
                         None
@@ -405,18 +459,28 @@ pub(crate) async fn confirm_leadership(raft: &Raft, contact: &QuorumContact) -> 
     let Leadership::Mine { term } = view.leadership else {
         return None;
     };
-    let round = contact.confirmations.begin();
+    let is_confirmed = |round| contact.confirmations.confirmed(raft, term, round);
+    lead_index(raft, contact, term, is_confirmed).await
+}
+
+/// Begins a round of heartbeats, and returns the read index if this server leads `term` and that round `is_confirmed`.
+async fn lead_index<F: Future<Output = bool>>(
+    raft: &Raft,
+    contact: &QuorumContact,
+    term: u64,
+    is_confirmed: impl FnOnce(u64) -> F,
+) -> Option<u64> {
+    let (view, round) = (raft.view(), contact.confirmations.begin());
     let confirmed = async {
         if view.members().voter_ids().any(|id| id != view.server) {
             raft.trigger().heartbeat().await.ok()?;
         }
-        // This only fetches the index. The library may rely on its lease for that, because the
-        // heartbeat round proves leadership.
+        // This only fetches the index. The library may rely on its lease for that, because
+        // `is_confirmed` proves leadership.
         let within_lease = LinearizerOption::new(None, true);
         let linearizer = raft.get_read_linearizer(within_lease).await.ok()?;
         let read_at = linearizer.read_log_id();
-        let is_led = read_at.committed_leader_id().term == term
-            && contact.confirmations.confirmed(raft, term, round).await;
+        let is_led = read_at.committed_leader_id().term == term && is_confirmed(round).await;
         is_led.then(|| read_at.index())
     };
     let patience = READ_INDEX_PATIENCE + 2 * contact.longest_round_trip();

@@ -3,8 +3,8 @@
 //! Messages from peers are checked here, as some impossible requests would make the Raft library abort.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::log_store::{to_entry, to_log_entry};
@@ -148,7 +148,13 @@ fn impossible(what: &str) -> ServiceError {
 pub(crate) fn appended(result: &AppendResult<TypeConfig>) -> Appended {
     match result {
         Ok(_) => Appended::All,
-        Err(AppendError::Conflict { .. }) => Appended::Conflict,
+        Err(AppendError::Conflict { hint: None, .. }) => Appended::Conflict,
+        Err(AppendError::Conflict {
+            hint: Some(hint), ..
+        }) => Appended::ConflictAt {
+            committed: hint.log_ids.first().copied().map(log_position),
+            last: hint.log_ids.last().copied().map(log_position),
+        },
         Err(AppendError::HigherVote(vote)) => Appended::Outvoted(ballot(vote)),
     }
 }
@@ -163,15 +169,22 @@ pub(super) fn append_result(
     previous: Option<LogId>,
     last: Option<LogId>,
 ) -> Result<AppendResult<TypeConfig>, ServiceError> {
+    let conflict = |hint| {
+        let log_id = previous.ok_or_else(|| impossible("a conflict before the first entry"))?;
+        Ok::<_, ServiceError>(Err(AppendError::Conflict { log_id, hint }))
+    };
     Ok(match appended {
         Appended::All => Ok(last),
         Appended::UpTo(stored) => Ok(Some(stored.map(log_id))
             .filter(|stored| (previous..=last).contains(stored))
             .ok_or_else(|| impossible("an acknowledgement of entries that were not sent"))?),
-        Appended::Conflict => Err(AppendError::Conflict {
-            log_id: previous.ok_or_else(|| impossible("a conflict before the first entry"))?,
-            hint: None,
-        }),
+        Appended::Conflict => conflict(None)?,
+        Appended::ConflictAt { committed, last } => {
+            // The library verifies a hint before it counts anything as stored, but computes the index after each entry.
+            let ends = [committed.filter(|_| committed != last), last];
+            let ends = ends.into_iter().flatten().filter(|it| it.index < u64::MAX);
+            conflict(Some(ConflictHint::new(ends.map(log_id).collect())))?
+        }
         Appended::Outvoted(ballot) => Err(AppendError::HigherVote(vote(ballot))),
     })
 }

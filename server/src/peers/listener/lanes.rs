@@ -53,7 +53,7 @@ pub(super) async fn serve<S: Service>(
     let replaced = inbound.claimant.replaced.clone();
     let served = match hello.lane {
         Lane::Replication | Lane::Heartbeat => {
-            let serving = serve_appends(service, hello.from.server, inbound);
+            let serving = serve_appends(service, hello, inbound);
             replaced.run_until_cancelled(serving).await
         }
         Lane::Control => {
@@ -169,9 +169,10 @@ fn reply<T: Serialize>(
 /// accepted while the disk syncs earlier ones. Responses are sent in order.
 async fn serve_appends<S: Service>(
     service: &Arc<S>,
-    from: u64,
+    hello: &Hello,
     mut inbound: Inbound<'_>,
 ) -> Result<(), Ended> {
+    let (from, (_, version)) = (hello.from.server, hello.versions);
     let mut answers = FuturesOrdered::new();
     let mut unanswered_bytes = 0;
     loop {
@@ -197,7 +198,8 @@ async fn serve_appends<S: Service>(
                 unanswered_bytes += bytes;
                 // Opt out of tokio's cooperative budget, which could reorder the requests.
                 answers.push_back(unconstrained(async move {
-                    (call, bytes, service.append(from, append).await)
+                    let answer = service.append(from, append).await;
+                    (call, bytes, answer.map(|it| it.for_version(version)))
                 }));
             }
         }

@@ -210,7 +210,16 @@ fn peer_messages_keep_their_version_1_encoding() {
         b"\x84\xa7cluster\x05\xa6server\x01\xabincarnation\x08\xa3run\x09",
     );
 
-    let appended: [(_, &[u8]); 4] = [
+    let conflict = Appended::ConflictAt {
+        committed: None,
+        last: Some(PLACE),
+    };
+    assert_eq!(conflict.for_version(4), Appended::Conflict);
+    let appended: [(_, &[u8]); 5] = [
+        (
+            conflict.for_version(5),
+            b"\x81\xaaConflictAt\x92\xc0\x92\x03\xcd\x03\x84",
+        ),
         (Appended::All, b"\xa3All"),
         (
             Appended::UpTo(Some(PLACE)),

@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// Server 1, as the Raft library describes it in term 7.
-fn view(leadership: Leadership, halves: &[&[u64]]) -> View {
+pub(in crate::raft) fn view(leadership: Leadership, halves: &[&[u64]]) -> View {
     let halves: Vec<BTreeSet<u64>> = halves
         .iter()
         .map(|it| it.iter().copied().collect())
@@ -34,8 +34,8 @@ fn view(leadership: Leadership, halves: &[&[u64]]) -> View {
     }
 }
 
-const LEADS: Leadership = Leadership::Mine { term: 7 };
-const FOLLOWS: Leadership = Leadership::Other { leader: 2, term: 7 };
+pub(in crate::raft) const LEADS: Leadership = Leadership::Mine { term: 7 };
+pub(in crate::raft) const FOLLOWS: Leadership = Leadership::Other { leader: 2, term: 7 };
 
 #[test]
 fn a_majority_of_each_half_has_to_answer_a_heartbeat_of_this_term_that_was_sent_since() {

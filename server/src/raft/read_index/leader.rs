@@ -10,9 +10,11 @@ use std::sync::Arc;
 
 use quorate_protocol::SessionId;
 
-use super::{confirm_leadership, is_applied};
+use super::{confirm_leadership, endorsement, is_applied, lead_index};
+use crate::peers::wire::Endorsement;
 use crate::raft::handle::Raft;
 use crate::raft::leadership::Leadership;
+use crate::raft::network::Electorate;
 use crate::raft::quorum_contact::QuorumContact;
 use crate::raft::zxids::Zxids;
 use crate::replica::Replica;
@@ -38,6 +40,7 @@ pub(crate) struct ReadIndexLeader {
     pub(crate) zxids: Arc<Zxids>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) contact: Arc<QuorumContact>,
+    pub(crate) electorate: Arc<dyn Electorate>,
 }
 
 impl ReadIndexLeader {
@@ -49,6 +52,42 @@ impl ReadIndexLeader {
             return None;
         }
         let index = confirm_leadership(&self.raft, &self.contact).await?;
+        self.complete(index, before, touched).await
+    }
+
+    /// As [`Self::confirm`], without waiting for a quorum if this server and `follower` are one.
+    pub(crate) async fn confirm_endorsed(
+        &self,
+        touched: &[SessionId],
+        follower: u64,
+        given: Endorsement,
+    ) -> Option<ReadIndex> {
+        let counts = || {
+            let named = self.electorate.applied_incarnation(follower);
+            endorsement::counts(&self.raft.view(), follower, given, named)
+        };
+        if counts() {
+            let term = given.term;
+            // The heartbeat of this round brings the commit index to the follower.
+            let index = lead_index(&self.raft, &self.contact, term, |_| async { true }).await?;
+            let read = self
+                .complete(index, Leadership::Mine { term }, touched)
+                .await?;
+            // Only now is every committed change of the members applied.
+            if counts() {
+                return Some(read);
+            }
+        }
+        self.confirm(touched).await
+    }
+
+    /// Waits until `index` is applied, and checks that the leadership is still the one from `before`.
+    async fn complete(
+        &self,
+        index: u64,
+        before: Leadership,
+        touched: &[SessionId],
+    ) -> Option<ReadIndex> {
         // An expiry that an earlier leader decided precedes this index, so it is applied after this
         // wait. The session tracker knows the expiries of the current term.
         let applied = self.replica.reach(self.zxids.zxid(index));

@@ -44,6 +44,32 @@ fn a_read_index_does_not_wait_for_the_sync_of_an_uncommitted_write() {
 }
 
 #[test]
+fn a_sync_at_a_follower_takes_one_round_trip_if_it_and_the_leader_are_a_quorum() {
+    let round_trip = Duration::from_millis(ROUND_TRIP_MS);
+    let latency_ms = (ROUND_TRIP_MS / 2, ROUND_TRIP_MS / 2);
+    for (servers, round_trips) in [(3, 1), (5, 2)] {
+        let settings = calm::settings(servers);
+        calm::with_ensemble(3, latency_ms, settings, async |ensemble, leader| {
+            let mut reader = session_at(&ensemble.network, leader % servers + 1).await;
+            // The leader records the members' incarnations after its election.
+            sleep(20 * round_trip).await;
+            for _ in 0..10 {
+                let begun = Instant::now();
+                let sync = Request::Sync { path: "/".into() };
+                let outcome = reader.call(sync, Duration::from_secs(1)).await;
+                assert!(outcome.is_some_and(|outcome| outcome.is_done()));
+                let waited = begun.elapsed();
+                let expected = round_trip * round_trips;
+                assert!(
+                    (expected..expected + round_trip / 4).contains(&waited),
+                    "{waited:?}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
 fn a_leader_far_from_the_others_stays_while_nothing_is_written() {
     let latency_ms = (ROUND_TRIP_MS / 2, ROUND_TRIP_MS / 2);
     calm::with_ensemble(
