@@ -4,6 +4,9 @@
 //! searches for the end of its log, with one round trip per step. A voter has already reported that end in its response to the
 //! vote request, so the entries that it lacks are sent along.
 //!
+//! The library also begins that search after any failed request, as to a server that is down, although the position was probably
+//! right. So it is directed back to that position. If the follower rejects it, the conflict says where the follower's log ends.
+//!
 //! The report only selects the position to try. Nothing counts as stored until the follower has acknowledged it.
 
 use std::collections::BTreeMap;
@@ -27,28 +30,67 @@ pub(super) struct LogSearch {
     log: Arc<Log>,
     /// The last entry that each voter has reported to this candidate, with the term of that election.
     ends: Arc<Mutex<BTreeMap<u64, (u64, LogId)>>>,
+    /// The entry after which each follower was last offered entries without responding, with the leader's term.
+    unanswered: Arc<Mutex<BTreeMap<u64, (u64, LogId)>>>,
 }
 
 impl LogSearch {
     pub(super) fn new(log: Arc<Log>) -> Self {
-        let ends = Arc::default();
-        Self { log, ends }
+        let (ends, unanswered) = Default::default();
+        Self {
+            log,
+            ends,
+            unanswered,
+        }
     }
 
     pub(super) fn on_vote_response(&self, server: u64, term: u64, last: LogId) {
         self.ends.lock().insert(server, (term, last));
     }
 
+    /// Notes the first request of a stream, before the connection is opened.
+    pub(super) fn on_attempt(&self, server: u64, request: &Request) {
+        if let Some(previous) = request.prev_log_id.filter(|_| !request.entries.is_empty()) {
+            let attempt = (request.vote.leader_id.term, previous);
+            let mut unanswered = self.unanswered.lock();
+            let known = unanswered.entry(server).or_insert(attempt);
+            *known = attempt.max(*known);
+        }
+    }
+
+    /// The library has got a result for a request with entries. After a redirection, too, it may know better.
+    pub(super) fn on_response(&self, server: u64) {
+        self.unanswered.lock().remove(&server);
+    }
+
+    /// Returns a conflict that makes the library repeat an unanswered request, if `request` is part of a search below that.
+    fn redirect(&self, server: u64, request: &Request) -> Option<AppendError<TypeConfig>> {
+        let last = request.entries.last()?.log_id;
+        let (term, position) = *self.unanswered.lock().get(&server)?;
+        if term != request.vote.leader_id.term || last >= position {
+            return None;
+        }
+        Some(AppendError::Conflict {
+            // A conflict beyond the range of the search does not narrow it.
+            log_id: to_log_id(self.log.state().last?),
+            hint: Some(ConflictHint::new(vec![position])),
+        })
+    }
+
     /// Prepends the entries that `server` lacks, if this is a leader's first request to it.
     ///
     /// # Errors
     ///
-    /// They do not fit in one request. The error is the conflict that `server` would report, with the end of its log.
+    /// They do not fit in one request. The error is the conflict that `server` would report, with the end of its log. Or the
+    /// request is [redirected](Self::redirect).
     pub(super) async fn complete(
         &self,
         server: u64,
         request: Request,
     ) -> Result<Request, AppendError<TypeConfig>> {
+        if let Some(conflict) = self.redirect(server, &request) {
+            return Err(conflict);
+        }
         // A report is used only once, because the log grows afterwards.
         let reported = self.ends.lock().remove(&server);
         let (Some((term, end)), Some(previous)) = (reported, request.prev_log_id) else {

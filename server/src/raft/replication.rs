@@ -252,6 +252,7 @@ where
             let Some(request) = self.requests.next().await else {
                 return Ok(None);
             };
+            self.search.on_attempt(server, &request);
             // A distant voter reports the end of its log while the connection is opened.
             self.silenced.check(server)?;
             if *self.newest_term.borrow() > request.vote.leader_id.term {
@@ -261,12 +262,18 @@ where
             let previous = request.prev_log_id;
             match self.search.complete(server, request).await {
                 Ok(request) => self.send(request, previous).await?,
-                Err(conflict) => return Ok(Some((Err(conflict), false))),
+                Err(conflict) => {
+                    self.search.on_response(server);
+                    return Ok(Some((Err(conflict), false)));
+                }
             }
         }
         let Some((sent, appended)) = self.next_response().await? else {
             return Ok(None);
         };
+        if sent.last != sent.previous {
+            self.search.on_response(server);
+        }
         match translate::append_result(appended, sent.previous, sent.last) {
             Ok(result) => Ok(Some((result, appended == Appended::All))),
             Err(ServiceError(reason)) => Err(PeerError::Failed { server, reason }),

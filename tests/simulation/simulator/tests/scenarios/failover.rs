@@ -77,3 +77,38 @@ fn a_follower_that_is_behind_adds_no_round_trip() {
     });
     assert_no_needless_round_trip(pauses, ROUND_TRIP / 2 + SILENCE);
 }
+
+#[test]
+fn a_paused_leader_serves_again_in_a_fixed_number_of_round_trips() {
+    calm::with_ensemble(
+        1,
+        (0, 0),
+        calm::settings(3),
+        async |mut ensemble, leader| {
+            let network = ensemble.network.clone();
+            assert!(overwrite(&mut session_at(&network, leader).await, ENTRIES).await);
+            let ids = ensemble.ids();
+            for id in &ids {
+                let ways = ways_between(node(*id), ids.iter().copied().map(node));
+                network.slow_down(&ways, Some(ROUND_TRIP / 2));
+            }
+            sleep(20 * ROUND_TRIP).await;
+            let leader = ensemble.leaders()[0];
+            let mut other = session_at(&network, leader % 3 + 1).await;
+            ensemble.freeze(leader);
+            assert!(overwrite(&mut other, ENTRIES / 2).await);
+            sleep(10 * ROUND_TRIP).await;
+            let written = ensemble.applied().into_values().max();
+            ensemble.thaw(leader);
+            let begun = Instant::now();
+            while ensemble.applied().get(&leader).copied() < written {
+                sleep(ROUND_TRIP / 20).await;
+            }
+            assert!(
+                begun.elapsed() < 3 * ROUND_TRIP + SLACK,
+                "{:?}",
+                begun.elapsed()
+            );
+        },
+    );
+}
