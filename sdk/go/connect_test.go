@@ -214,6 +214,39 @@ func TestConnectFollowsANameToItsNewAddress(t *testing.T) {
 	}), nil)
 }
 
+func TestANewSessionDoesNotUseARememberedAddress(t *testing.T) {
+	t.Parallel()
+	ensemble, old := quoratetest.Config{Servers: 1}.Start(t), listen(t, "127.0.0.1:0")
+	_, port, _ := net.SplitHostPort(old.Addr().String())
+	for _, listener := range []net.Listener{old, listen(t, "127.0.0.2:"+port)} {
+		go relay(listener, func() string { return ensemble.Servers[0] })
+	}
+	var isSlow atomic.Bool
+	answered := make(chan struct{})
+	conn := mustConnect(t, WithServers("silent.test:"+port, "quorate.test:"+port), func(s *settings) {
+		s.lookup = func(ctx context.Context, name string) ([]string, error) {
+			if name == "silent.test" {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			} else if !isSlow.Load() {
+				return []string{"127.0.0.1"}, nil
+			}
+			<-answered
+			return []string{"127.0.0.2"}, nil
+		}
+	})
+	session := conn.SessionID()
+	isSlow.Store(true)
+	ensemble.Expire(session)
+	eventually(func() bool { return conn.SessionID() != session })
+	eventually(func() bool { return conn.SessionID() != 0 || conn.Server() == "quorate.test:"+port })
+	close(answered)
+	eventually(func() bool { return conn.State() == zk.StateHasSession })
+	if conn.Server() == old.Addr().String() {
+		t.Error("the new session is at the remembered address")
+	}
+}
+
 func TestARoundTriesEveryAddressOnceAndOutlastsAFailedLookup(t *testing.T) {
 	var failure atomic.Pointer[error]
 	failure.Store(new(error))

@@ -25,10 +25,15 @@ type lookupFunc func(ctx context.Context, name string) ([]string, error)
 type hostName struct {
 	host, port string
 	// addresses outlast a failed lookup, because an outage of DNS must not become one of the locks.
+	// They do not outlast the session, because they may have passed to another ensemble.
 	addresses []string
 	err       error
 	// resolved is set during a lookup, and closed at its end.
 	resolved chan struct{}
+}
+
+func (n *hostName) forget() {
+	n.addresses, n.err = nil, fmt.Errorf("the lookup of %s has not finished", n.host)
 }
 
 type hosts struct {
@@ -40,6 +45,8 @@ type hosts struct {
 	tried              map[string]bool
 	current, preferred string
 	respondedAt        time.Time
+	// isExpired is true from the end of a session until the next one is granted.
+	isExpired bool
 }
 
 // Init implements zk.HostProvider. A name need not resolve yet.
@@ -50,7 +57,9 @@ func (h *hosts) Init(servers []string) error {
 		if err != nil {
 			return err
 		}
-		h.names = append(h.names, &hostName{host: host, port: port, err: fmt.Errorf("the lookup of %s has not finished", host)})
+		name := &hostName{host: host, port: port}
+		name.forget()
+		h.names = append(h.names, name)
 	}
 	return nil
 }
@@ -88,9 +97,15 @@ func (h *hosts) Next() (address string, isNewRound bool) {
 }
 
 // noteResponse starts a round without a sleep, unless a server keeps closing connections that it has just accepted.
-func (h *hosts) noteResponse() {
+// After an expiry, every name needs a new lookup.
+func (h *hosts) noteResponse(isExpired bool) {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
+	if h.isExpired = isExpired; isExpired {
+		for _, name := range h.names {
+			name.forget()
+		}
+	}
 	if time.Since(h.respondedAt) >= time.Second {
 		h.respondedAt = time.Now()
 		clear(h.tried)
@@ -133,6 +148,8 @@ func (h *hosts) update(name *hostName) {
 		for _, ip := range found {
 			name.addresses = append(name.addresses, net.JoinHostPort(ip, name.port))
 		}
+	} else if h.isExpired {
+		name.addresses = nil
 	}
 	close(name.resolved)
 	name.resolved = nil

@@ -103,7 +103,7 @@ func (t *hookTransport) dial(network, address string, timeout time.Duration) (ne
 
 // onHandshake runs before the client can use the session.
 func (t *hookTransport) onHandshake(granted ticket, timeout time.Duration) {
-	t.hosts.noteResponse()
+	t.hosts.noteResponse(granted.session == 0)
 	if granted.session != 0 {
 		t.timeout.Store(int64(timeout))
 		t.report(t.tickets.save(granted))

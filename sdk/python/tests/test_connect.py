@@ -215,6 +215,33 @@ def test_a_holder_moves_to_a_known_address_while_lookups_hang_or_fail(dial, ense
         has_ended.set()
 
 
+def test_a_new_session_does_not_use_a_remembered_address(dial, ensemble, monkeypatch, path):
+    old, new, resolve = ensemble.link(), ensemble.link(), socket.getaddrinfo
+    has_ended, answers, failures = threading.Event(), [old], []
+
+    def getaddrinfo(host, port, *arguments, **options):
+        if host == "silent.test":
+            has_ended.wait()
+        if host == "silent.test" or (host == "a.test" and not answers):
+            failures.append(client.state)
+            raise socket.gaierror(socket.EAI_AGAIN, "no response")
+        return resolve(*(answers[0].connect.split(":") if host == "a.test" else (host, port)), *arguments, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    try:
+        client = dial("silent.test,a.test", timeout=10)
+        session = client.client_id
+        answers.clear()
+        ensemble.expire(session[0])
+        wait_until(lambda: failures.count("LOST") > 3 or client.client_id not in (None, session))
+        answers.append(new)
+        assert take(Lock(client, path))
+        _, (ip, port) = Runtime.of(client, path).connection.current()
+        assert f"{ip}:{port}" == new.connect
+    finally:
+        has_ended.set()
+
+
 def test_the_back_off_stays_below_a_second(dial, ensemble):
     pauses, retry = [0.0], dial(ensemble.connect)._connection.retry_sleeper.copy()
 

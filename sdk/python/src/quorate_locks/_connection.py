@@ -207,7 +207,9 @@ class Connection:
         """The retry's `interrupt` returns true once the client is stopped."""
         while (server := self._preferred) and not retry.interrupt():
             self._preferred = None
-            if status := self._attempt(*server, retry):
+            # The probes may have found this address before the session ended.
+            status = self._attempt(*server, retry) if self._client._session_id else self._attempt_anew(server, retry)
+            if status:
                 return status
         return retry.interrupt() and STOP_CONNECTING
 

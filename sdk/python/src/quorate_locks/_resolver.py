@@ -1,10 +1,14 @@
-"""Finds the servers' addresses. A slow or failing name server must not delay the move to a server that is known."""
+"""Finds the servers' addresses. A slow or failing name server must not delay the move to a server that is known.
+
+A remembered address may have passed to another ensemble, so it serves only to resume a session.
+"""
 
 import socket
 import threading
 from typing import NamedTuple
 
 from kazoo.client import KazooClient
+from kazoo.protocol.states import KazooState
 
 from ._loop import start_thread
 
@@ -23,6 +27,12 @@ class Resolver:
         self._client, self._changed = client, threading.Condition()
         self._known: dict[tuple[str, int], list[Server]] = {}
         self._pending: set[tuple[str, int]] = set()
+        client.add_listener(self._on_state)
+
+    def _on_state(self, state: str) -> None:
+        if state == KazooState.LOST:
+            with self._changed:
+                self._known.clear()
 
     def refresh(self) -> list[tuple[str, int]]:
         """Starts to look all names up concurrently, and returns them."""
@@ -39,15 +49,16 @@ class Resolver:
 
     def resolve(self) -> list[Server]:
         """Returns the addresses in the order of the connect string. Waits for a slow lookup only if none is known."""
-        names = self.refresh()
-
-        def known() -> list[Server]:
-            return [server for name in names for server in self._known.get(name, [])]
-
-        with self._changed:
-            self._changed.wait_for(lambda: not self._pending, _WAIT_S)
-            self._changed.wait_for(lambda: known() or not self._pending)
-            return known()
+        awaited = set(names := self.refresh())
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: not self._pending, _WAIT_S)
+                known = [server for name in names for server in self._known.get(name, [])]
+                awaited &= self._pending
+            if known or not awaited:
+                return known
+            # A lookup that hangs must not delay the retry of one that has failed.
+            self.refresh()
 
     def _look_up(self, name: tuple[str, int]) -> None:
         servers: list[Server] | None = None
@@ -57,7 +68,8 @@ class Resolver:
         except (OSError, UnicodeError) as error:
             self._client.logger.warning("Cannot resolve %s: %s", name[0], error)
             # The address of a deleted name may pass to another ensemble.
-            servers = None if getattr(error, "errno", None) == socket.EAI_AGAIN else []
+            is_temporary = getattr(error, "errno", None) == socket.EAI_AGAIN
+            servers = None if is_temporary and self._client.state != KazooState.LOST else []
         finally:
             with self._changed:
                 if servers is not None:

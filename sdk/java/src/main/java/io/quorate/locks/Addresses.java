@@ -15,7 +15,9 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Predicate;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 
 /**
  * Finds the current addresses of a server's name. The JVM caches a lookup for 30 s, which can outlast a rollout, and only
@@ -38,6 +40,8 @@ final class Addresses {
 
     private final Lookup lookup;
     private final Map<String, List<InetAddress>> known = new HashMap<>();
+    /** When each name's latest lookup finished, if that succeeded. */
+    private final Map<String, Long> confirmedAt = new HashMap<>();
     private final Set<String> pending = new HashSet<>();
 
     Addresses(Lookup lookup) {
@@ -46,34 +50,47 @@ final class Addresses {
 
     /** Looks the names up concurrently. A slow or failing name server must not delay the move to an address that is known. */
     synchronized List<InetSocketAddress> resolve(List<InetSocketAddress> servers) {
-        List<String> hosts = new ArrayList<>();
+        return resolve(servers, known::containsKey);
+    }
+
+    /** Omits remembered addresses: a name counts only if its latest lookup has succeeded, after {@code sinceNs}. */
+    synchronized List<InetSocketAddress> resolveSince(List<InetSocketAddress> servers, long sinceNs) {
+        return resolve(servers, host -> confirmedAt.getOrDefault(host, sinceNs) - sinceNs > 0);
+    }
+
+    private List<InetSocketAddress> resolve(List<InetSocketAddress> servers, Predicate<String> isUsable) {
+        List<String> hosts = servers.stream().map(InetSocketAddress::getHostString).collect(Collectors.toList());
+        Set<String> awaited = new HashSet<>(hosts);
+        try {
+            // A lookup that hangs must not delay the retry of one that has failed.
+            do {
+                lookUpBriefly(hosts);
+                awaited.retainAll(pending);
+            } while (!awaited.isEmpty() && hosts.stream().noneMatch(isUsable));
+        } catch (InterruptedException error) {
+            Tenure.LOG.debug("the wait for the lookups was interrupted");
+        }
+        List<InetSocketAddress> addresses = new ArrayList<>();
         for (InetSocketAddress server : servers) {
             String host = server.getHostString();
-            hosts.add(host);
+            if (isUsable.test(host)) {
+                known.get(host).forEach(found -> addresses.add(named(new InetSocketAddress(found, server.getPort()), host)));
+            }
+        }
+        return addresses;
+    }
+
+    private void lookUpBriefly(List<String> hosts) throws InterruptedException {
+        for (String host : hosts) {
             if (!pending.contains(host)) {
                 Session.THREADS.execute(() -> update(host));
                 pending.add(host);
             }
         }
         long deadline = System.nanoTime() + WAIT_NS;
-        try {
-            while (!Collections.disjoint(pending, hosts)) {
-                long leftNs = deadline - System.nanoTime();
-                if (leftNs <= 0 && !Collections.disjoint(known.keySet(), hosts)) {
-                    break;
-                }
-                NANOSECONDS.timedWait(this, leftNs > 0 ? leftNs : WAIT_NS);
-            }
-        } catch (InterruptedException error) {
-            Tenure.LOG.debug("the wait for the lookups was interrupted");
+        while (!Collections.disjoint(pending, hosts) && deadline - System.nanoTime() > 0) {
+            NANOSECONDS.timedWait(this, deadline - System.nanoTime());
         }
-        List<InetSocketAddress> addresses = new ArrayList<>();
-        for (InetSocketAddress server : servers) {
-            for (InetAddress found : known.getOrDefault(server.getHostString(), List.of())) {
-                addresses.add(named(new InetSocketAddress(found, server.getPort()), server.getHostString()));
-            }
-        }
-        return addresses;
     }
 
     private void update(String host) {
@@ -88,8 +105,10 @@ final class Addresses {
             isTemporary = message.equalsIgnoreCase(host) || TEMPORARY.matcher(message).find();
         } finally {
             synchronized (this) {
+                confirmedAt.remove(host);
                 if (found != null) {
                     known.put(host, found);
+                    confirmedAt.put(host, System.nanoTime());
                 } else if (!isTemporary) {
                     // The address of a deleted name may pass to another ensemble.
                     known.remove(host);

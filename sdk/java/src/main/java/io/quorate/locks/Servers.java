@@ -20,6 +20,9 @@ final class Servers implements HostProvider {
     private static final int ATTEMPTS_MIN = 3;
 
     private final Tls tls;
+    private final Addresses names;
+    /** The client's previous session had ended by this time. */
+    private final long createdNs = System.nanoTime();
     private final AtomicReference<InetSocketAddress> preferred = new AtomicReference<>();
     /** The addresses that this round has used. */
     private final Set<InetSocketAddress> tried = Collections.synchronizedSet(new HashSet<>());
@@ -29,7 +32,12 @@ final class Servers implements HostProvider {
     private long roundBegan = System.nanoTime();
 
     Servers(String connectString, Tls tls) {
+        this(connectString, tls, Addresses.SYSTEM);
+    }
+
+    Servers(String connectString, Tls tls, Addresses names) {
         this.tls = tls;
+        this.names = names;
         listed = new ConnectStringParser(connectString).getServerAddresses();
     }
 
@@ -53,7 +61,7 @@ final class Servers implements HostProvider {
         tls.refresh();
         InetSocketAddress address = preferred.getAndSet(null);
         boolean isUrgent = address != null && hasConnected;
-        address = address != null ? address : findUntried();
+        address = isUrgent || address != null && resolve().contains(address) ? address : findUntried();
         if (address == null) {
             try {
                 NANOSECONDS.sleep(ROUND_NS - (System.nanoTime() - roundBegan));
@@ -77,8 +85,13 @@ final class Servers implements HostProvider {
         return tls.named(address);
     }
 
+    /** A remembered address may have passed to another ensemble, so it serves only to resume the session. */
+    private List<InetSocketAddress> resolve() {
+        return hasConnected ? names.resolve(listed) : names.resolveSince(listed, createdNs);
+    }
+
     private InetSocketAddress findUntried() {
-        List<InetSocketAddress> addresses = Addresses.SYSTEM.resolve(listed);
+        List<InetSocketAddress> addresses = resolve();
         addresses.removeIf(tried::contains);
         Collections.shuffle(addresses);
         return addresses.isEmpty() ? null : addresses.get(0);

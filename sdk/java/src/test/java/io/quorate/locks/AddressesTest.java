@@ -1,6 +1,7 @@
 package io.quorate.locks;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -12,9 +13,40 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.zookeeper.client.ConnectStringParser;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 
 /** Lookups with a name server that hangs or fails. */
+@Timeout(120)
 class AddressesTest {
+    @Test
+    void onlyASessionThatIsResumedUsesARememberedAddress() throws Exception {
+        CompletableFuture<Void> ended = new CompletableFuture<>();
+        AtomicInteger lookups = new AtomicInteger();
+        Addresses addresses = new Addresses(host -> {
+            if (host.equals("silent")) {
+                ended.join();
+            }
+            int count = lookups.incrementAndGet();
+            if (count > 1 && count < 6) {
+                throw new UnknownHostException(host + ": Temporary failure in name resolution");
+            }
+            return List.of(InetAddress.getByName("127.0.0." + count));
+        });
+        try {
+            Tls tls = new Tls(Map.of());
+            Servers old = new Servers("silent:1,a:2", tls, addresses);
+            InetSocketAddress remembered = old.next(0);
+            old.onConnected();
+            assertEquals(remembered, old.next(0));
+            Servers fresh = new Servers("silent:1,a:2", tls, addresses);
+            fresh.prefer(remembered);
+            InetSocketAddress next = fresh.next(0);
+            assertFalse(next.isUnresolved() || next.equals(remembered), next.toString());
+        } finally {
+            ended.complete(null);
+        }
+    }
+
     @Test
     void knownAddressesOutlastASilentOrFailingNameServerButNotTheirName() {
         CompletableFuture<Void> ended = new CompletableFuture<>();
