@@ -63,7 +63,7 @@ func (j *PeriodicJob) RunOnce(ctx context.Context, interval time.Duration, work 
 		// Skewed clocks explain the next period, but not a later one.
 		following, err := periodAt(time.Now().Add(interval), interval, j.lock.offset, last.Zone)
 		if err == nil && last.hasRun() && comparePeriods(last.Period, following.name) > 0 {
-			return period{}, fmt.Errorf("%w: %s has begun the future period %s of %s: check the clocks, and reset the job with `quorate set %s ''`",
+			return period{}, fmt.Errorf("%w: %s has begun the future period %s of %s: check the clocks and whether the interval has changed, and reset the job with `quorate set %s ''`",
 				ErrIncompatiblePath, last.Identity, last.Period, j.path, shellWord(j.path))
 		}
 		return periodAt(called, interval, j.lock.offset, last.Zone)
@@ -115,7 +115,7 @@ func (j *PeriodicJob) Run(ctx context.Context, interval time.Duration, work JobW
 			j.lock.log().Warn("the job's run has not succeeded", "path", j.path, "period", a.record.Period, "attempt", a.record.Attempt, "error", err)
 		case !a.hasStarted:
 			if comparePeriods(due.name, latest) < 0 {
-				j.lock.log().Warn("the job's last run was for a period in the future: check the clocks", "path", j.path, "period", latest)
+				j.lock.log().Warn("the job's last run was for a period in the future: check the clocks and whether the interval has changed", "path", j.path, "period", latest)
 			}
 			j.lock.session.await(ctx.Done(), min(time.Until(chosenAt.Add(due.left)), pollMax))
 		}

@@ -61,6 +61,9 @@ func TestAnIntervalSkipsTheNextPeriodAndRefusesALaterOne(t *testing.T) {
 		create(t, conn, "/"+name, `{"recipe":"periodic-job","period":"`+name+`","state":"done","zone":"UTC0"}`, zk.FlagPersistent)
 		_, err := NewPeriodicJob(conn, "/"+name).RunOnce(background, century, nil)
 		check(t, err, want)
+		if want != nil {
+			checkMessage(t, err, "interval has changed")
+		}
 	}
 }
 

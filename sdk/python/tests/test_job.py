@@ -37,7 +37,7 @@ def test_an_interval_skips_the_next_period_and_refuses_a_later_one(client, path)
     job = PeriodicJob(client, path)
     assert job.run_once("2069-12-07", lambda _: None) and not job.run_once(AGE, never)
     assert job.run_once("2069-12-08", lambda _: None)
-    with pytest.raises(IncompatiblePath, match="check the clocks"):
+    with pytest.raises(IncompatiblePath, match="check the clocks and whether the interval has changed"):
         job.run_once(AGE, never)
 
 

@@ -53,7 +53,8 @@ class _Once:
             if order(last.period) > order(following.name):
                 raise IncompatiblePath(
                     f"cannot run {self._path}: {last.identity} has begun the future period {last.period}: "
-                    f"check the clocks, and reset the job with `quorate set {self._path} ''`"
+                    "check the clocks and whether the interval has changed, "
+                    f"and reset the job with `quorate set {self._path} ''`"
                 )
         return None
 
@@ -75,7 +76,7 @@ class _Repeat:
     def is_due(self, record: JobRecord) -> bool:
         last, due = record.last, self._schedule.period(time.time(), self._path, record.zone)
         if last and order(due.name) < order(last.period):
-            message = "%s: %s has run the future period %s: check the clocks"
+            message = "%s: %s has run the future period %s: check the clocks and whether the interval has changed"
             log.warning(message, self._path, last.identity, last.period)
         return self.choose(record) is not None
 

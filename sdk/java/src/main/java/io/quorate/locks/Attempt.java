@@ -78,7 +78,9 @@ final class Attempt {
             begun = status;
             beganNs = System.nanoTime();
             held.check();
-            work.run(new JobRun(held, status));
+            JobRun run = new JobRun(acquisition.tenure, status);
+            work.run(run);
+            run.refuseIfSignalled();
         }
     }
 

@@ -2,10 +2,10 @@ package io.quorate.locks;
 
 /** One attempt at a period of a {@link PeriodicJob}, with the token and the stop signal of the job's lock. */
 public final class JobRun implements Lease {
-    private final Lease held;
+    private final Tenure held;
     private final JobStatus begun;
 
-    JobRun(Lease held, JobStatus begun) {
+    JobRun(Tenure held, JobStatus begun) {
         this.held = held;
         this.begun = begun;
     }
@@ -32,7 +32,18 @@ public final class JobRun implements Lease {
 
     @Override
     public void fork(Work task) {
-        held.fork(task);
+        held.fork(lease -> {
+            task.run(lease);
+            refuseIfSignalled();
+        });
+    }
+
+    /** Work that returns after the stop signal may have obeyed the interrupt, so it does not complete its period. */
+    void refuseIfSignalled() throws LockException.Stopped {
+        // Unlike check, this ignores a deadline that has passed without a signal.
+        if (held.cause != null) {
+            held.check();
+        }
     }
 
     @Override

@@ -42,7 +42,7 @@ public final class PeriodicJob implements AutoCloseable {
      * @return true if this call did the work
      * @throws LockException.Unavailable if an outage outlasts both the interval and the session timeout
      * @throws LockException.IncompatiblePath if the record is more than one interval in the future
-     * @throws LockException.Stopped if the stop signal has ended the work, or the job is closed
+     * @throws LockException.Stopped if the stop signal came before the work returned, or the job is closed
      * @throws Exception whatever else the work throws, after it has been recorded
      */
     public boolean runOnce(Duration interval, JobWork work) throws Exception {
@@ -52,8 +52,8 @@ public final class PeriodicJob implements AutoCloseable {
             // Skewed clocks explain the next period, but not a later one.
             if (last != null && Period.compare(last.period(), periodAt(Instant.now().plus(interval), seconds, last).name) > 0) {
                 throw new LockException.IncompatiblePath("cannot run " + target.path + ": " + last.identity() + " has begun the "
-                        + "future period " + last.period() + ": check the clocks, and reset the job with `quorate set "
-                        + target.path + " ''`");
+                        + "future period " + last.period() + ": check the clocks and whether the interval has changed, "
+                        + "and reset the job with `quorate set " + target.path + " ''`");
             }
             return periodAt(time, seconds, last);
         }, NANOSECONDS.convert(interval), work);
@@ -151,8 +151,8 @@ public final class PeriodicJob implements AutoCloseable {
 
     private void idle(Session session, Period due, JobStatus last) throws InterruptedException {
         if (Period.compare(due.name, last.period()) < 0) {
-            Tenure.LOG.warn("{} has run the period {} of {}, which is in the future: check the clocks",
-                    last.identity(), last.period(), target.path);
+            Tenure.LOG.warn("{} has run the period {} of {}, which is in the future: check the clocks and whether the "
+                    + "interval has changed", last.identity(), last.period(), target.path);
         }
         long pauseNs = Math.min(POLL_NS, NANOSECONDS.convert(Duration.between(Instant.now(), due.end)));
         try {

@@ -64,7 +64,8 @@ class JobTest extends ServerTestBase {
                 .replace('\'', '"').getBytes(UTF_8));
         assertFalse(job().runOnce(century, run -> fail()));
         assertTrue(job().runOnce("2069-12-08", JobRun::check));
-        assertThrows(LockException.IncompatiblePath.class, () -> job().runOnce(century, run -> fail()));
+        Exception error = assertThrows(LockException.IncompatiblePath.class, () -> job().runOnce(century, run -> fail()));
+        assertTrue(error.getMessage().contains("interval has changed"), error.getMessage());
     }
 
     @Test
@@ -83,6 +84,21 @@ class JobTest extends ServerTestBase {
         assertEquals(List.of(State.STOPPED, 0), List.of(status().state(), status().attempt()));
         assertThrows(LockException.Lost.class, () -> job().runOnce("1", run -> deleteHolder("/jobs/a/lock")));
         assertEquals(List.of(State.RUNNING, 1), List.of(status().state(), status().attempt()));
+    }
+
+    @Test
+    void workOrATaskThatReturnsAfterItsInterruptIsRetried() throws Exception {
+        Work polling = held -> {
+            revoke("/jobs/a/lock");
+            while (!Thread.currentThread().isInterrupted()) {
+                LockSupport.park();
+            }
+        };
+        for (JobWork work : List.<JobWork>of(polling::run, run -> run.fork(polling))) {
+            assertThrows(LockException.Stopped.class, () -> job().runOnce("1", work));
+            assertEquals(State.STOPPED, status().state());
+        }
+        assertTrue(job().runOnce("1", JobRun::check));
     }
 
     @Test
@@ -138,30 +154,24 @@ class JobTest extends ServerTestBase {
         CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(4000));
         Options tolerant = Options.DEFAULT.withExitOnOverrun(false);
         assertThrows(LockException.class, () -> new DistributedLock(own, "/outer", tolerant)
-                .run(held -> new PeriodicJob(own, "/jobs/a", tolerant).runOnce("1", run -> {
-                    link.cut();
-                    // The work outlasts the stop signal, but does not ask for it, and so counts as done.
-                    while (!Thread.currentThread().isInterrupted()) {
-                        LockSupport.park();
-                    }
-                })));
+                .run(held -> new PeriodicJob(own, "/jobs/a", tolerant).runOnce("1", run -> link.cut())));
         link.heal();
     }
 
     @Test
-    void workThatFinishesAfterItsLeaseIsRecordedLaterIfItsZnodeSurvives() throws Exception {
+    void workThatFinishesBeforeItsStopSignalIsRecordedAfterItsLeaseIfItsZnodeSurvives() throws Exception {
         QuorateExtension.Link link = quorate.link();
         CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(4000));
         PeriodicJob job = new PeriodicJob(own, "/jobs/a", Options.DEFAULT.withExitOnOverrun(false));
-        assertThrows(LockException.Lost.class, () -> job.runOnce(Duration.ofSeconds(1), run -> spawn(() -> {
+        assertThrows(LockException.Unavailable.class, () -> job.runOnce(Duration.ofSeconds(1), run -> spawn(() -> {
             link.cut();
             // A persistent znode stands for a session that the servers keep through their own outage.
             String holder = firstContender("/jobs/a/lock");
             client.getZookeeperClient().getZooKeeper().multi(List.of(Op.delete(holder, -1),
                     Op.create(holder, new byte[0], ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT)));
-            await(() -> client.getChildren().forPath("/jobs/a/lock").size() == 1);
             return null;
         }).join()));
+        await(() -> client.getChildren().forPath("/jobs/a/lock").size() == 1);
         link.heal();
         awaitContenders("/jobs/a/lock", 0);
         assertEquals(State.DONE, status().state());
