@@ -14,6 +14,7 @@ use super::below;
 use super::ensemble::Ensemble;
 use super::throttle::unthrottled;
 use super::verb::*;
+use super::writes::UNDER_WAY;
 
 const STEPS_PER_TRANSACTION: u64 = 500;
 /// Well below the default of `jute.maxbuffer`.
@@ -154,6 +155,9 @@ impl Counters {
         let (mut first_failure, mut failures) = (None, 0);
         let advances =
             !due.is_empty() && Ensemble::read(client).await?.is_some_and(|it| it.advances);
+        if advances {
+            due = raise_all(client, due).await?;
+        }
         for (path, parent) in due {
             let advanced = advance(client, &path, parent.counter, advances, &mut self.budget);
             let why = match advanced.await {
@@ -170,6 +174,42 @@ impl Counters {
                 NodeExists, or reuse numbers. The first is {first}")
         }))
     }
+}
+
+/// Raises counters with pipelined requests, so that the writes share log syncs. Returns those for which a request was refused.
+async fn raise_all(
+    client: &Client,
+    due: Vec<(String, Parent)>,
+) -> Result<Vec<(String, Parent)>, Error> {
+    let (mut due, mut refused) = (due.into_iter().peekable(), Vec::new());
+    while due.peek().is_some() {
+        let batch = due.by_ref().take(UNDER_WAY);
+        let reads = Vec::from_iter(batch.map(|it| (client.exists(&it.0).send(), it)));
+        let mut writes = Vec::new();
+        for (read, (path, parent)) in reads {
+            match read.await {
+                Ok(stat) if stat.is_none_or(|it| counter_of(&it) >= parent.counter) => {}
+                Ok(_) => {
+                    let write = raise(
+                        client.transaction(),
+                        &path,
+                        Numbers::new(0, 0, parent.counter),
+                    );
+                    writes.push((write.send(), (path, parent)));
+                }
+                Err(error) if error.reason().is_some() => refused.push((path, parent)),
+                Err(error) => return Err(error),
+            }
+        }
+        for (write, counter) in writes {
+            match write.await {
+                Ok(_) => {}
+                Err(error) if error.reason().is_some() => refused.push(counter),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(refused)
 }
 
 /// Advances a counter to at least `wanted`. Returns false if the budget does not cover that.

@@ -26,6 +26,7 @@ mod names;
 mod offline;
 mod periods;
 mod recover;
+mod round_trips;
 mod run;
 mod sample_etcd;
 mod samples;

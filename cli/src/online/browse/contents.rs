@@ -37,6 +37,7 @@ pub(in crate::online) struct Contents {
     walked: VecDeque<Znode>,
     has_walked: bool,
     wants_acls: bool,
+    in_bursts: bool,
     reading: VecDeque<Reading>,
     bytes: u64,
     bytes_max: u64,
@@ -50,6 +51,7 @@ impl Contents {
             walked: VecDeque::new(),
             has_walked: false,
             wants_acls: false,
+            in_bursts: false,
             reading: VecDeque::new(),
             bytes: 0,
             bytes_max: BYTES_UNDER_WAY,
@@ -58,6 +60,13 @@ impl Contents {
 
     pub(in crate::online) fn with_acls(mut self) -> Self {
         self.wants_acls = true;
+        self
+    }
+
+    /// If the caller writes with the session that reads, sends further reads only once all earlier ones have been returned. A server
+    /// executes a session's requests in order, so a read between two writes would give each of them a log sync of its own.
+    pub(in crate::online) fn written_with(mut self, writer: &Client) -> Self {
+        self.in_bursts = writer.session() == self.client.session();
         self
     }
 
@@ -75,7 +84,9 @@ impl Contents {
     /// its stat. Fails as [`Walk::next`] does.
     pub(in crate::online) async fn next(&mut self) -> Result<Option<Content>, Error> {
         loop {
-            while !self.has_walked
+            let may_read = !self.in_bursts || self.reading.is_empty();
+            while may_read
+                && !self.has_walked
                 && self.reading.len() < UNDER_WAY
                 && (self.bytes < self.bytes_max || self.reading.is_empty())
             {

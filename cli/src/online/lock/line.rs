@@ -2,18 +2,52 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::{StreamExt as _, stream};
+use quorate_client::operation::Sent;
 use quorate_client::{SessionId, Stat};
 use quorate_server::locks::{
     Contender, KAZOO_GATE_SUFFIX, Kind, Lock, Record, is_companion, lock_of,
 };
 
 use crate::online::below;
+use crate::online::throttle::Wait;
 use crate::online::verb::*;
 
 /// Names that are shown of what is no lock.
 const NAMES_SHOWN: usize = 5;
 /// Contenders that are read concurrently.
 const READS_MAX: usize = 64;
+/// Locks that are read concurrently.
+const LOCKS_MAX: usize = 512;
+
+type Listing = Sent<(Vec<String>, Stat)>;
+
+/// Reads the locks at `paths` concurrently, and returns the results in that order. Under a rate limit, it slows down. If the
+/// servers stay unavailable, that failure is the last result.
+pub(super) async fn read_all(client: &Client, paths: &[String]) -> Vec<Result<Lock, Failure>> {
+    let is_unavailable =
+        |read: &Result<Lock, Failure>| read.as_ref().is_err_and(|it| it.exit == Exit::Unavailable);
+    let mut locks = Vec::with_capacity(paths.len());
+    let mut reads = stream::iter(paths)
+        .map(|path| read(client, path))
+        .buffered(LOCKS_MAX);
+    while let Some(lock) = reads.next().await.filter(|it| !is_unavailable(it)) {
+        locks.push(lock);
+    }
+    drop(reads);
+    let mut wait = Wait::default();
+    while let Some(path) = paths.get(locks.len()) {
+        let lock = read(client, path).await;
+        if !is_unavailable(&lock) {
+            wait = Wait::default();
+            locks.push(lock);
+        } else if !client.state().is_connected() || !wait.pause().await {
+            locks.push(lock);
+            break;
+        }
+    }
+    locks
+}
 
 /// # Errors
 ///
@@ -27,8 +61,13 @@ pub(super) async fn read(client: &Client, path: &str) -> Result<Lock, Failure> {
         path.truncate(semaphore.len());
     }
     let mut is_job = false;
-    let (data, stat, record) = loop {
-        let (data, stat) = match client.get(&path).await {
+    let (data, stat, record, listing, gate) = loop {
+        let read = client.get(&path).send();
+        let listing = client.children(&path).send();
+        let gate = client
+            .children(&format!("{path}{KAZOO_GATE_SUFFIX}"))
+            .send();
+        let (data, stat) = match read.await {
             Err(error) if error.is(Reason::NoNode) && is_job => {
                 return Ok(Lock::new(&path, None, Vec::new()));
             }
@@ -45,18 +84,18 @@ pub(super) async fn read(client: &Client, path: &str) -> Result<Lock, Failure> {
             Some(record) if record.kind().is_none() => {
                 bail!(Conflict: "{} belongs to a {} recipe, not to a lock", escaped(&path), escaped(&record.recipe));
             }
-            record => break (data, stat, record),
+            record => break (data, stat, record, listing, gate),
         }
     };
     if is_ephemeral(&stat) {
         return of_ephemeral(&path, (&data, &stat));
     }
-    let names = match client.children(&path).await {
+    let names = match listing.await {
         // An idle lock's container may be deleted at any time.
         Err(error) if error.is(Reason::NoNode) => Vec::new(),
         listed => listed?.0,
     };
-    let contenders = contenders(client, &path, &names).await?;
+    let contenders = contenders(client, &path, &names, gate).await?;
     let has = |kind| {
         contenders
             .iter()
@@ -95,10 +134,12 @@ fn of_ephemeral(path: &str, read: (&[u8], &Stat)) -> Result<Lock, Failure> {
     Ok(Lock::new(path, None, vec![holder]))
 }
 
+/// `gate` is the listing of the second directory that a kazoo semaphore at `path` would have.
 async fn contenders(
     client: &Client,
     path: &str,
     names: &[String],
+    gate: Listing,
 ) -> Result<Vec<Contender>, Failure> {
     let (leases, kazoo_gate) = (below(path, "leases"), format!("{path}{KAZOO_GATE_SUFFIX}"));
     let has_leases = names.iter().any(|name| name == "leases");
@@ -112,12 +153,13 @@ async fn contenders(
     let is_numbered = |child: &str| child.ends_with(|last: char| last.is_ascii_digit());
     let mut paths: Vec<String> = children.into_iter().collect();
     paths.retain(|child| is_named(child) || is_numbered(child));
+    let list = |directory: String| (client.children(&directory).send(), directory);
     let directories = match has_leases {
-        true => vec![leases.clone(), below(path, "locks")],
-        false => vec![kazoo_gate.clone()],
+        true => vec![list(leases.clone()), list(below(path, "locks"))],
+        false => vec![(gate, kazoo_gate.clone())],
     };
-    for directory in directories {
-        let names = match client.children(&directory).await {
+    for (listing, directory) in directories {
+        let names = match listing.await {
             Err(error) if error.is(Reason::NoNode) => continue,
             listed => listed?.0,
         };

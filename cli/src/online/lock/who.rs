@@ -126,8 +126,8 @@ async fn of_tree(cli: &Cli) -> Result<(Vec<Listed>, usize), Failure> {
     let client = cli.client().await?;
     let found = scan(client, "/", usize::MAX, |_| {}).await?;
     let (mut listed, mut denied) = (Vec::new(), found.denied);
-    for path in found.locks {
-        let lock = match line::read(client, &path).await {
+    for read in line::read_all(client, &Vec::from_iter(found.locks)).await {
+        let lock = match read {
             Ok(lock) => lock,
             // It was released meanwhile, or is a part of another recipe.
             Err(failure) if matches!(failure.exit, Exit::NotFound | Exit::Conflict) => continue,

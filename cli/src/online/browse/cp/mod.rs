@@ -138,7 +138,7 @@ async fn copy(
     let walk = Walk::new(source, from)
         .born_by(source.last_zxid())
         .without_system();
-    let mut contents = Contents::new(source, walk).with_acls();
+    let mut contents = Contents::new(source, walk).with_acls().written_with(target);
     let is_dry = given.dry_run;
     if !is_dry
         && let Some((parent, _)) = to.rsplit_once('/').filter(|(parent, _)| !parent.is_empty())
