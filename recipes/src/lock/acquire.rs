@@ -380,22 +380,21 @@ impl Acquire {
     }
 
     async fn join(&self) -> Result<(Place, Option<FirstLook>), Error> {
+        let (role, identity) = (self.role, self.options.identity.as_deref());
         if let Some(permits) = &self.permits {
-            permits.agree(&self.options.line).await?;
+            return permits
+                .join(&self.options.line, self.options.naming, identity)
+                .await;
         }
-        // A semaphore's waiters queue as exclusive contenders; those at the front take the next
-        // permits.
-        let role = match self.role {
-            Role::Permit => Role::Exclusive,
-            role => role,
-        };
-        let identity = self.options.identity.as_deref();
         let has_delay = self.has_fast_path() && !self.options.lock_delay.is_zero();
         let before = has_delay.then(|| self.options.client().exists(&self.line().path).send());
+        // Readers are granted together, a try has seen the lock free, and a lock delay depends on the first look.
+        let may_wait = role == Role::Exclusive && !self.wait_limit.is_try() && !has_delay;
+        let expects_to_wait = may_wait && self.line().is_contended();
         if self.has_fast_path()
             && let Some((mut place, look)) = self
                 .line()
-                .join_and_look(self.options.naming, role, identity)
+                .join_and_look(self.options.naming, role, identity, expects_to_wait)
                 .await?
         {
             if let Some(before) = before {
@@ -418,7 +417,8 @@ impl Acquire {
         // The znodes of failed tries would make further tries fail, so a try reads first. The sync is pipelined with that read,
         // and keeps a lagging server from showing a holder that has released.
         let _synced = self.options.client().sync(&self.options.line.path).send();
-        if !self.has_permit().await? || !self.is_free(None).await? {
+        let (has_permit, is_free) = tokio::join!(self.has_permit(), self.is_free(None));
+        if !has_permit? || !is_free? {
             return Err(self.would_block().await);
         }
         let (mut place, look) = self.join().await?;
@@ -521,14 +521,13 @@ impl Acquire {
         waiting: &Waiting,
     ) -> Result<Guard, Error> {
         let identity = self.options.identity.as_deref();
-        let leases = &permits.leases;
-        let place = leases
-            .join((self.options.naming, None), Role::Permit, identity)
+        let (place, is_granted) = permits
+            .request(&first, self.options.naming, identity)
             .await?;
-        if !self.wait_limit.is_try() {
+        if !is_granted && !self.wait_limit.is_try() {
             permits.wait_for(&place, waiting).await?;
             waiting.set(Obstacle::Servers);
-        } else if !permits.has(&place).await? {
+        } else if !is_granted && !permits.has(&place).await? {
             drop((place, first));
             return Err(self.would_block().await);
         }

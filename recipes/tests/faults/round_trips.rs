@@ -1,87 +1,13 @@
 //! A free lock takes one round trip, and gives up nothing for that. A proxy counts the round trips, and nothing is timed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex as Shared;
 use quorate_client::Client;
-use quorate_recipes::{Acquire, Election, Error, Mutex, ReadWriteLock};
-use quorate_testing::{OpCode, Server, TestServer};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use quorate_recipes::{Acquire, Election, Error, Mutex, ReadWriteLock, Semaphore};
+use quorate_testing::{OpCode, TestServer};
 
+use crate::counted::Counted;
 use crate::setup::{connect, names, soon, start, until};
-
-#[derive(Debug, Default)]
-struct Count {
-    round_trips: usize,
-    requests: usize,
-    /// No response has reached the client since its last request.
-    is_waiting: bool,
-}
-
-/// A client behind a proxy.
-struct Counted {
-    client: Client,
-    count: Arc<Shared<Count>>,
-}
-
-impl Counted {
-    async fn connect(server: &Server) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, to) = (listener.local_addr().unwrap().to_string(), server.address());
-        let count = Arc::<Shared<Count>>::default();
-        let (of_requests, of_responses) = (Arc::clone(&count), Arc::clone(&count));
-        tokio::spawn(async move {
-            let (from_client, to_client) = listener.accept().await.unwrap().0.into_split();
-            let (from_server, to_server) = TcpStream::connect(to).await.unwrap().into_split();
-            let on_request = || {
-                let mut count = of_requests.lock();
-                count.requests += 1;
-                count.round_trips += usize::from(!std::mem::replace(&mut count.is_waiting, true));
-            };
-            let on_response = || of_responses.lock().is_waiting = false;
-            tokio::join!(
-                relay(from_client, to_server, on_request),
-                relay(from_server, to_client, on_response)
-            );
-        });
-        let builder = Client::builder(&address).session_timeout(Duration::from_secs(600));
-        let client = builder.connect().await.unwrap();
-        Self { client, count }
-    }
-
-    /// Returns the result of `step`, and its round trips.
-    async fn measure<T>(&self, step: impl IntoFuture<Output = T>) -> (T, usize) {
-        // The requests that earlier steps have left in the background.
-        while std::mem::take(&mut *self.count.lock()).requests != 1 {
-            self.client.sync("/").await.unwrap();
-        }
-        let result = soon("the step", step).await;
-        let count = self.count.lock();
-        (result, count.round_trips)
-    }
-}
-
-/// Calls `on_frame` for each frame but pings and events, before it is passed on.
-async fn relay(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, on_frame: impl Fn()) {
-    let (mut bytes, mut parsed) = (Vec::new(), 0);
-    let number =
-        |bytes: &[u8], at: usize| Some(i32::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
-    while let Ok(read @ 1..) = from.read_buf(&mut bytes).await {
-        while let Some((length, xid)) = number(&bytes, parsed).zip(number(&bytes, parsed + 4)) {
-            parsed += 4 + usize::try_from(length).unwrap();
-            if xid > 0 {
-                on_frame();
-            }
-        }
-        if to.write_all(&bytes[bytes.len() - read..]).await.is_err() {
-            return;
-        }
-        bytes.reserve(1 << 16);
-    }
-}
 
 #[tokio::test]
 async fn a_free_lock_is_taken_in_one_round_trip_and_released_in_another() {
@@ -117,6 +43,105 @@ async fn a_free_lock_is_taken_in_one_round_trip_and_released_in_another() {
             released.unwrap();
             assert_eq!(round_trips, 1, "release {number}, {lock} lock");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_free_permit_is_taken_in_two_round_trips() {
+    let (server, other) = start().await;
+    let counted = Counted::connect(&server).await;
+    let semaphore = |client| Semaphore::new(client, "/permits", 2);
+    let mut last = semaphore(&other).run(async |it| it.token()).await.unwrap();
+    let _held = semaphore(&other).acquire().await.unwrap();
+    let used = semaphore(&counted.client);
+    // A try reads first.
+    for (request, expected) in [
+        (used.acquire(), 2),
+        (used.acquire(), 2),
+        (used.acquire().try_now(), 3),
+    ] {
+        let (guard, count) = counted.count(request).await;
+        assert_eq!(count.round_trips, expected, "{count:?}");
+        let guard = guard.unwrap();
+        assert!(std::mem::replace(&mut last, guard.token()) < guard.token());
+        guard.release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_contender_at_the_front_gets_no_permit_beyond_the_stored_limit() {
+    let (_server, client) = start().await;
+    let semaphore = Semaphore::new(&client, "/permits", 2);
+    let held = semaphore.acquire().await.unwrap();
+    semaphore.set_limit(1).await.unwrap();
+    let refused = semaphore
+        .acquire()
+        .wait_for_holder(Duration::from_millis(1))
+        .await;
+    assert!(
+        matches!(refused, Err(Error::HeldByAnother { .. })),
+        "{refused:?}"
+    );
+    drop(held);
+}
+
+#[tokio::test]
+async fn a_refused_semaphore_adds_no_permit_and_leaves_no_child() {
+    let (_server, client) = start().await;
+    client.create("/config", "text").await.unwrap();
+    let refused = Semaphore::new(&client, "/config", 1).acquire().await;
+    assert!(matches!(refused, Err(Error::Foreign { .. })), "{refused:?}");
+    assert_eq!(client.children("/config").await.unwrap().1.cversion, 0);
+
+    let _held = Semaphore::new(&client, "/permits", 1)
+        .acquire()
+        .await
+        .unwrap();
+    let refused = Semaphore::new(&client, "/permits", 2).acquire().await;
+    assert!(
+        matches!(refused, Err(Error::LimitMismatch { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(
+        client.children("/permits/leases").await.unwrap().1.cversion,
+        1
+    );
+    until("the withdrawal", async || {
+        names(&client, "/permits/locks").await.is_empty()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_handle_that_had_to_wait_reads_the_record_only_once_it_is_first() {
+    let (server, other) = start().await;
+    let counted = Counted::connect(&server).await;
+    let (lock, mut requests) = (Mutex::new(&counted.client, "/lock"), Vec::new());
+    lock.run(async |_| ()).await.unwrap();
+    for _ in 0..2 {
+        let holder = Mutex::new(&other, "/lock").acquire().await.unwrap();
+        let (waiter, count) = counted
+            .count(async {
+                let watched = server.pass_next(OpCode::Exists);
+                let waiter = tokio::spawn(lock.acquire().into_future());
+                watched.happened().await.unwrap();
+                waiter
+            })
+            .await;
+        requests.push(count.requests);
+        let token = holder.token();
+        assert!(!waiter.is_finished());
+        holder.release().await.unwrap();
+        let guard = soon("the hand-over", waiter).await.unwrap().unwrap();
+        assert!(guard.token() > token);
+        guard.release().await.unwrap();
+    }
+    // The create, the listing, the record and the watch.
+    assert_eq!(requests, [4, 3]);
+    for expected in [2, 1] {
+        let (guard, round_trips) = counted.measure(lock.acquire()).await;
+        assert_eq!(round_trips, expected);
+        guard.unwrap().release().await.unwrap();
     }
 }
 

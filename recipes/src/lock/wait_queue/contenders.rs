@@ -44,6 +44,8 @@ pub(crate) struct Contenders {
     strangers: Arc<Mutex<HashMap<String, bool>>>,
     /// Whether the directory is known to belong to this kind of recipe.
     claimed: Arc<Mutex<bool>>,
+    /// Whether the last contender that read the queue with its create found others there.
+    pub(super) was_contended: Arc<Mutex<bool>>,
     /// The highest latch key in the latest listing of an election's candidates.
     latch_key: Arc<Mutex<u64>>,
 }
@@ -58,6 +60,7 @@ impl Contenders {
             lifetime: Lifetime::Persistent,
             strangers: Arc::default(),
             claimed: Arc::default(),
+            was_contended: Arc::default(),
             latch_key: Arc::default(),
         }
     }

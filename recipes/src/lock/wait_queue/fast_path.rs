@@ -13,6 +13,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use quorate_client::operation::Sent;
 use quorate_client::{Outcome, Reason, SessionId, Stat, Transaction};
 use tracing::Instrument as _;
 
@@ -24,7 +26,7 @@ use crate::lock::rules::position::Candidate;
 use crate::lock::wait_queue::contenders::Contenders;
 use crate::lock::wait_queue::grant::{rounded_up, wall_time};
 use crate::lock::wait_queue::place::{FirstLook, Place};
-use crate::shared::directory::{self, Lifetime};
+use crate::shared::directory::{self, Kind, Lifetime};
 use crate::shared::sequence::Number;
 
 /// Stands in the record for the znode of a holder that may have been lost before it could write the record.
@@ -34,69 +36,105 @@ impl Contenders {
     /// Like [`Contenders::join`], and reads the lock in the same round trip. Returns `None` if that has not created a znode, and
     /// `join` has to create the parents or find the reason.
     ///
+    /// The requests are sent immediately. A contender that `expects_to_wait` does not read the record, unless it is alone.
+    ///
     /// Cancel safe: no znode stays behind.
-    pub(crate) async fn join_and_look(
+    pub(crate) fn join_and_look(
         &self,
         naming: Naming,
         role: Role,
         identity: Option<&str>,
-    ) -> Result<Option<(Place, Option<FirstLook>)>, Error> {
+        expects_to_wait: bool,
+    ) -> impl Future<Output = Result<Option<(Place, Option<FirstLook>)>, Error>> {
         let client = &self.client;
-        let Some(session) = client.session() else {
-            return Ok(None);
-        };
-        // It usually fails, because the znode exists. The contender's create shows whether that matters.
-        let _directory = (!self.is_claimed() || self.lifetime == Lifetime::Container).then(|| {
-            let mark = directory::mark(self.kind);
-            directory::creation(client, &self.path, mark, &self.acl, self.lifetime).send()
+        let sent = client.session().map(|session| {
+            // A semaphore's directories must not appear below a znode that belongs to something else.
+            let may_be_missing = self.kind != Kind::Semaphore
+                && (!self.is_claimed() || self.lifetime == Lifetime::Container);
+            // It usually fails, because the znode exists. The contender's create shows whether that matters.
+            let directory = may_be_missing.then(|| {
+                let mark = directory::mark(self.kind);
+                directory::creation(client, &self.path, mark, &self.acl, self.lifetime).send()
+            });
+            let create = self.create(session, (naming, None), role, identity, None);
+            let children = client.children(&self.path).send();
+            let record = (!expects_to_wait).then(|| client.get(&self.path).send());
+            (session, directory, create, children, record)
         });
-        let (create, identity) = self.create(session, (naming, None), role, identity, None);
-        let (children, record) = (
-            client.children(&self.path).send(),
-            client.get(&self.path).send(),
-        );
-        let place = match create.await {
-            Ok(pair) => self.place(pair, session, &identity),
-            Err(error) if self.is_refused(&error, session) => {
-                self.set_claimed(false);
-                None
-            }
-            Err(error) => return Err(error.into()),
-        };
-        let Some(place) = place else {
-            return Ok(None);
-        };
-        let look = async {
-            let record = self.seen(record.await)?;
-            let (names, listed) = children.await?;
-            let candidates = self.candidates(&names).await?;
-            // After a lost connection, the create may have been repeated behind the reads.
-            let record = record.filter(|_| names.iter().any(|name| name == place.name()));
-            Ok(record.map(|record| FirstLook {
-                candidates,
-                listed,
-                record,
-            }))
-        };
-        match look.await {
-            Ok(look) => {
-                self.set_claimed(look.is_some());
-                Ok(Some((place, look)))
-            }
-            Err(Error::Client(_)) => {
-                self.claim().await?;
-                Ok(Some((place, None)))
-            }
-            Err(error) => {
-                // The znode belongs to something else, which must not find our child there after the error.
-                let paths = place.companion.as_deref().into_iter().chain([place.path()]);
-                let deletes = paths.fold(client.transaction(), Transaction::delete);
-                if deletes.fail_fast().await.is_ok() {
-                    place.keep();
+        async move {
+            let Some((session, _directory, (create, identity), children, record)) = sent else {
+                return Ok(None);
+            };
+            let place = match create.await {
+                Ok(pair) => self.place(pair, session, &identity),
+                Err(error) if self.is_refused(&error, session) => {
+                    self.set_claimed(false);
+                    None
                 }
-                Err(error)
+                Err(error) => return Err(error.into()),
+            };
+            let Some(mut place) = place else {
+                return Ok(None);
+            };
+            match self.look(&mut place, children, record).await {
+                Ok(look) => {
+                    self.set_claimed(look.is_some() || place.first_list.is_some());
+                    Ok(Some((place, look)))
+                }
+                Err(Error::Client(_)) => {
+                    self.claim().await?;
+                    Ok(Some((place, None)))
+                }
+                Err(error) => {
+                    // The znode belongs to something else, which must not find our child there after the error.
+                    let paths = place.companion.as_deref().into_iter().chain([place.path()]);
+                    let deletes = paths.fold(client.transaction(), Transaction::delete);
+                    if deletes.fail_fast().await.is_ok() {
+                        place.keep();
+                    }
+                    Err(error)
+                }
             }
         }
+    }
+
+    /// Returns true if the last contender found others in the queue. The next one will probably wait, and read the record afterwards.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.is_claimed() && *self.was_contended.lock()
+    }
+
+    /// Evaluates the reads behind the create of `place`. Without a record, the listing is left in the place.
+    async fn look(
+        &self,
+        place: &mut Place,
+        children: Sent<(Vec<String>, Stat)>,
+        record: Option<Sent<(Bytes, Stat)>>,
+    ) -> Result<Option<FirstLook>, Error> {
+        let record = match record {
+            Some(read) => Some(self.seen(read.await)?),
+            None => None,
+        };
+        let (names, listed) = children.await?;
+        let candidates = self.candidates(&names).await?;
+        // After a lost connection, the create may have been repeated behind the reads.
+        if !names.iter().any(|name| name == place.name()) {
+            return Ok(None);
+        }
+        let is_alone = candidates.len() == 1;
+        *self.was_contended.lock() = !is_alone;
+        let record = match record {
+            Some(record) => record,
+            None if is_alone => self.read_record().await?,
+            None => {
+                place.first_list = Some(candidates);
+                return Ok(None);
+            }
+        };
+        Ok(record.map(|record| FirstLook {
+            candidates,
+            listed,
+            record,
+        }))
     }
 
     fn is_refused(&self, error: &quorate_client::Error, session: SessionId) -> bool {

@@ -15,6 +15,8 @@
 //! - **The limit** can be changed in the semaphore's record. A waiter reads it after the permits,
 //!   so it never takes a permit beyond the limit in force. Holders beyond a lowered limit keep
 //!   their permits, which count against it.
+//! - **A free permit** takes two round trips: each create is sent together with the reads that follow it.
+//!   A contender queues before it has checked the limit, but adds its permit only afterwards.
 //! - **The token** of a permit is its creation zxid. Permits are granted in sequence number order,
 //!   which is also zxid order, so the token needs no extra write while others wait. Earlier
 //!   versions use the zxid of a later write, but that write happens before any contender queued
@@ -22,16 +24,18 @@
 //!
 //! [`goes_ahead`]: crate::lock::layout::naming::goes_ahead
 
+use bytes::Bytes;
+use quorate_client::operation::Sent;
 use quorate_client::watch::Watcher;
-use quorate_client::{Client, Outcome, Reason};
+use quorate_client::{Client, Outcome, Reason, Stat};
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::lock::held_here;
-use crate::lock::layout::naming::Role;
+use crate::lock::layout::naming::{Naming, Role};
 use crate::lock::rules::position::{Candidate, in_order};
 use crate::lock::wait_queue::contenders::Contenders;
-use crate::lock::wait_queue::place::Place;
+use crate::lock::wait_queue::place::{FirstLook, Place};
 use crate::lock::wait_queue::wait_limit::{Obstacle, Waiting};
 use crate::shared::directory::{self, Kind, refuse_strangers};
 
@@ -168,15 +172,78 @@ impl Permits {
         })
     }
 
-    /// Ensures that all clients use the same limit. The first client stores it.
+    /// Joins the queue for permits, and checks the limit in the same round trip if the semaphore exists.
+    ///
+    /// Cancel safe: no znode stays behind.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Permits::agree`] and [`Contenders::join`].
+    pub(crate) async fn join(
+        &self,
+        semaphore: &Contenders,
+        naming: Naming,
+        identity: Option<&str>,
+    ) -> Result<(Place, Option<FirstLook>), Error> {
+        let read = semaphore.client.get(&semaphore.path).send();
+        let joined = self
+            .locks
+            .join_and_look(naming, Role::Exclusive, identity, false)
+            .await?;
+        self.agree(semaphore, read).await?;
+        match joined {
+            Some(joined) => Ok(joined),
+            None => Ok((
+                self.locks
+                    .join((naming, None), Role::Exclusive, identity)
+                    .await?,
+                None,
+            )),
+        }
+    }
+
+    /// Adds a permit for the contender `first`, which is at the front of the queue. Also returns true if the same round trip has
+    /// shown the permit to be within the limit, as [`Permits::has`] would.
+    ///
+    /// Cancel safe: no znode stays behind.
+    pub(crate) async fn request(
+        &self,
+        first: &Place,
+        naming: Naming,
+        identity: Option<&str>,
+    ) -> Result<(Place, bool), Error> {
+        // A contender that had to wait for the front of the queue will probably wait for its permit too.
+        if first.listed.is_some() {
+            let joined = self
+                .leases
+                .join_and_look(naming, Role::Permit, identity, false);
+            let stored = self.stored();
+            match joined.await? {
+                Some((place, Some(look))) => {
+                    let held = in_order(permits_of(look.candidates));
+                    let limit = self.limit_in(stored.await?.as_ref());
+                    let is_granted = is_among(&held, place.name(), limit) == Some(true);
+                    return Ok((place, is_granted));
+                }
+                Some((place, None)) => return Ok((place, false)),
+                None => {}
+            }
+        }
+        let place = self.leases.join((naming, None), Role::Permit, identity);
+        Ok((place.await?, false))
+    }
+
+    /// Ensures that all clients use the same limit. The first client stores it. `read` is of the semaphore's znode.
     ///
     /// # Errors
     ///
     /// [`Error::LimitMismatch`], [`Error::OtherRecipe`], [`Error::Foreign`].
-    pub(crate) async fn agree(&self, semaphore: &Contenders) -> Result<(), Error> {
+    async fn agree(&self, semaphore: &Contenders, read: Sent<(Bytes, Stat)>) -> Result<(), Error> {
         let (client, path) = (&semaphore.client, &semaphore.path);
+        let mut first_read = Some(read);
         for _ in 0..ATTEMPTS_MAX {
-            let (data, stat) = match client.get(path).await {
+            let read = first_read.take().unwrap_or_else(|| client.get(path).send());
+            let (data, stat) = match read.await {
                 Ok(read) => read,
                 Err(error) if error.is(Reason::NoNode) => {
                     directory::create(client, path, self.agreed(b"").to_bytes(), &semaphore.acl)

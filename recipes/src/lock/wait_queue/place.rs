@@ -37,7 +37,7 @@ pub(crate) struct Place {
     /// The znode and companion that may have replaced the current ones, while the outcome of the
     /// move is unknown.
     moving_to: Option<(String, Option<String>)>,
-    /// The listing that the latch key was checked against, kept for the wait to reuse.
+    /// A listing from just after the create, kept for the wait to reuse.
     pub(super) first_list: Option<Vec<Candidate>>,
     /// The record as read when the place became first. The grant's write starts from it.
     pub(crate) record: Option<StoredRecord>,

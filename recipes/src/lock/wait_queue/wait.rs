@@ -43,13 +43,13 @@ impl Contenders {
                     return Ok(self.next_after(place.name(), &look.candidates));
                 }
                 Some(look) => (None, look.candidates),
-                None => {
-                    let record = is_soon.then(|| self.client.get(&self.path).send());
-                    match place.first_list.take() {
-                        Some(candidates) => (record, candidates),
-                        None => (record, self.read().await?),
+                None => match place.first_list.take() {
+                    Some(candidates) => (None, candidates),
+                    None => {
+                        let record = is_soon.then(|| self.client.get(&self.path).send());
+                        (record, self.read().await?)
                     }
-                }
+                },
             };
             let mut position = place.position(&candidates, rule);
             if let (Position::First, Some(leader)) = (&position, &place.behind)
