@@ -7,9 +7,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_client::{Client, OnExpiry, Zxid};
 use quorate_recipes::{Partition, Partitioner, Partitions};
-use quorate_testing::{Ensemble, Server};
+use quorate_testing::{Ensemble, Server, TestServer};
 use tokio::sync::watch;
 
+use crate::counted::Counted;
 use crate::every_request::{Playing, at_every_request};
 use crate::setup::{connect, names, within};
 
@@ -52,6 +53,34 @@ async fn what_is_free_is_had_and_given_back_wherever_the_connection_breaks() {
         }
     })
     .await;
+}
+
+#[tokio::test]
+async fn hundreds_of_partitions_move_in_a_few_round_trips() {
+    let server = TestServer::start().await.unwrap();
+    let (giver, taker) = (
+        Counted::connect(&server).await,
+        Counted::connect(&server).await,
+    );
+    let book = Arc::new(watch::Sender::new(Ledger::default()));
+    let a = partitioner(&giver.client, "a", 1000).join().await.unwrap();
+    let a = tokio::spawn(work(a, "a", Arc::clone(&book)));
+    until(&book, "the first has all", |it| it.workers.len() == 1000).await;
+    let b = partitioner(&taker.client, "b", 1000);
+    let moving = async {
+        let b = tokio::spawn(work(b.join().await.unwrap(), "b", Arc::clone(&book)));
+        until(&book, "they share", |it| count(it, "b") == 500).await;
+        b
+    };
+    let ((b, taken), given) = giver.count(taker.count(moving)).await;
+    assert!(given.round_trips < 40 && given.requests < 4000, "{given:?}");
+    assert!(
+        taken.round_trips < 100 && taken.requests < 8000,
+        "{taken:?}"
+    );
+    assert_eq!(book.borrow().broken, [""; 0]);
+    a.abort();
+    b.abort();
 }
 
 /// Who works on what, and the newest token of each.

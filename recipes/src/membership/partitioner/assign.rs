@@ -27,10 +27,11 @@ pub fn balanced(view: &View<'_>) -> BTreeMap<String, String> {
     if view.members.is_empty() {
         return assigned;
     }
-    let owned = |member: &String| {
-        let owner = |partition: &&String| view.owners.get(*partition) == Some(member);
-        view.partitions.iter().filter(owner).count()
-    };
+    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
+    for owner in view.partitions.iter().filter_map(|it| view.owners.get(it)) {
+        *counts.entry(owner).or_default() += 1;
+    }
+    let owned = |member: &String| counts.get(member).copied().unwrap_or(0);
     let mut ranks: Vec<(usize, &String)> = view.members.iter().map(|m| (owned(m), m)).collect();
     // The remainder of the division goes to the members that already own the most.
     ranks.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(b.1)));

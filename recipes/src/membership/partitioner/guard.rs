@@ -135,7 +135,8 @@ pub(super) struct Shared {
 #[derive(Default)]
 struct Inner {
     held: BTreeMap<String, Held>,
-    acquired: Vec<Partition>,
+    /// The guards that the application has not taken yet. Drop one only after releasing the mutex.
+    acquired: BTreeMap<String, Partition>,
     revoked: BTreeSet<String>,
     lost: BTreeSet<String>,
     /// The number of times that all partitions were lost.
@@ -174,7 +175,7 @@ impl Shared {
             };
         }
         Told::Something(Assignment {
-            acquired: std::mem::take(&mut inner.acquired),
+            acquired: std::mem::take(&mut inner.acquired).into_values().collect(),
             revoked: std::mem::take(&mut inner.revoked).into_iter().collect(),
             lost: std::mem::take(&mut inner.lost).into_iter().collect(),
         })
@@ -191,6 +192,10 @@ impl Shared {
             .collect()
     }
 
+    pub(super) fn token(&self, name: &str) -> Option<Zxid> {
+        self.inner.lock().held.get(name).map(|held| held.token)
+    }
+
     pub(super) fn losses(&self) -> u64 {
         self.inner.lock().losses
     }
@@ -204,12 +209,13 @@ impl Shared {
         }
         let (hold, seen) = watch::channel(Hold::Held);
         inner.held.insert(name.to_owned(), Held { token, hold });
-        inner.acquired.push(Partition {
+        let guard = Partition {
             name: name.to_owned(),
             token,
             hold: seen,
             releases: self.releases.clone(),
-        });
+        };
+        inner.acquired.insert(name.to_owned(), guard);
         drop(inner);
         self.told.notify_one();
         true
@@ -227,7 +233,7 @@ impl Shared {
                 continue;
             }
             // A guard that the application has not taken yet is released immediately.
-            match withdraw(&mut inner, name) {
+            match inner.acquired.remove(name) {
                 Some(guard) => unseen.push(guard),
                 None => drop(inner.revoked.insert(name.clone())),
             }
@@ -273,17 +279,11 @@ impl Shared {
     }
 }
 
-/// Removes a guard that the application has not taken yet. Drop it after releasing the mutex.
-fn withdraw(inner: &mut Inner, name: &str) -> Option<Partition> {
-    let at = inner.acquired.iter().position(|one| one.name == name)?;
-    Some(inner.acquired.swap_remove(at))
-}
-
 fn lose(inner: &mut Inner, name: &str) -> Option<Partition> {
     let held = inner.held.remove(name)?;
     held.hold.send_replace(Hold::Lost);
     inner.revoked.remove(name);
-    let unseen = withdraw(inner, name);
+    let unseen = inner.acquired.remove(name);
     if unseen.is_none() {
         inner.lost.insert(name.to_owned());
     }

@@ -13,9 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_client::tree::Tree;
-use quorate_client::watch::WatchStream;
-use quorate_client::{AclEntry, Client, Outcome, Reason, SessionId, Stat, Zxid};
+use quorate_client::watch::{End, Item, WatchStream};
+use quorate_client::{AclEntry, Client, EventType, Outcome, Reason, SessionId, Stat, Zxid};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -81,7 +82,7 @@ pub(super) struct Task {
 
 /// Debounces membership changes before they affect the assignment.
 struct Settling {
-    /// The members among which the partitions are divided.
+    /// The members among which the partitions are divided, sorted by name.
     counted: Vec<String>,
     /// The members currently present.
     seen: Vec<String>,
@@ -205,7 +206,8 @@ impl Task {
                 }
             }
             self.session = self.client.session();
-            match self.round().await {
+            let owners = self.owners_seen();
+            match self.round(&owners).await {
                 Ok(()) => {
                     retry.reset();
                     if is_leaving && self.shared.held().is_empty() {
@@ -220,7 +222,7 @@ impl Task {
                     continue;
                 }
             }
-            let goes_on = match self.wait().await {
+            let goes_on = match self.wait(&owners).await {
                 Ok(goes_on) => goes_on,
                 Err(error) => retry.wait_after(&self.client, self.session, &error).await,
             };
@@ -241,8 +243,11 @@ impl Task {
     }
 
     /// Waits for a reason to run another round. Returns false if the session has ended. No event is
-    /// lost on an error.
-    async fn wait(&mut self) -> Result<bool, quorate_client::Error> {
+    /// lost on an error. `owners` are those in the tree.
+    async fn wait(
+        &mut self,
+        owners: &BTreeMap<String, Owner>,
+    ) -> Result<bool, quorate_client::Error> {
         let due = self.settling.due(self.hold_off);
         let is_stopping = self.stop.is_cancelled();
         let hold_off = async {
@@ -263,7 +268,7 @@ impl Task {
             () = stopped => {}
             () = self.shared.lost.notified() => {}
             Some(release) = self.released.recv() => self.on_release(release),
-            event = self.events.next() => if event.is_err() {
+            missed = missed_by_tree(&mut self.events, &self.owners, owners) => if missed.is_err() {
                 return Ok(false);
             },
             change = self.tree.next() => match change {
@@ -287,20 +292,22 @@ impl Task {
 
     fn on_release(&mut self, release: Release) {
         // A lost partition needs no release.
-        if self.shared.tokens().get(&release.name) == Some(&release.token) {
+        if self.shared.token(&release.name) == Some(release.token) {
             self.releasing.insert(release.name, release.token);
         }
     }
 
-    async fn round(&mut self) -> Result<(), quorate_client::Error> {
+    async fn round(
+        &mut self,
+        owners: &BTreeMap<String, Owner>,
+    ) -> Result<(), quorate_client::Error> {
         while let Ok(release) = self.released.try_recv() {
             self.on_release(release);
         }
         let losses = self.shared.losses();
         self.release().await?;
-        let owners = self.owners_seen();
-        self.check_held(&owners).await?;
-        self.remove_strays(&owners).await?;
+        self.check_held(owners).await?;
+        self.remove_strays(owners).await?;
         if self.stop.is_cancelled() {
             return Ok(());
         }
@@ -311,7 +318,7 @@ impl Task {
             self.publish(PartitionerState::Allocating);
             return Ok(());
         }
-        let wanted = self.wanted(&owners);
+        let wanted = self.wanted(owners);
         let held = self.shared.tokens();
         if held.keys().any(|name| !wanted.contains(name)) {
             // Publish the state before the guards are revoked.
@@ -343,39 +350,54 @@ impl Task {
 
     /// Deletes the znodes of released partitions.
     async fn release(&mut self) -> Result<(), quorate_client::Error> {
-        while let Some((name, token)) = self.releasing.first_key_value() {
-            let (name, token) = (name.clone(), *token);
-            if self.shared.tokens().get(&name) == Some(&token) {
-                self.delete_own(&name, Some(token)).await?;
-                self.shared.free(&name);
+        let shared = &self.shared;
+        self.releasing
+            .retain(|name, token| shared.token(name) == Some(*token));
+        while !self.releasing.is_empty() {
+            let batch = Vec::from_iter(self.releasing.keys().take(PIPELINED).cloned());
+            self.delete_own(&batch).await?;
+            for name in &batch {
+                self.shared.free(name);
+                self.releasing.remove(name);
             }
-            self.releasing.remove(&name);
         }
         Ok(())
     }
 
-    /// Deletes an owner znode if a fresh read shows that it is ours, conditional on the version
-    /// read. A race remains only if the znode is deleted and another member takes the partition
-    /// between the two requests.
-    async fn delete_own(
-        &self,
-        name: &str,
-        token: Option<Zxid>,
-    ) -> Result<(), quorate_client::Error> {
-        let path = join(&self.owners, name);
-        let stat = match self.client.get(&path).await {
-            Ok((data, stat)) if self.is_ours(&data, &stat) => stat,
-            Ok(_) => return Ok(()),
-            Err(error) if error.is(Reason::NoNode) => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        if token.is_some_and(|token| token != stat.czxid) {
-            return Ok(());
+    /// Deletes the owner znodes that a fresh read shows to be ours, conditional on the versions
+    /// read. A race remains only if a znode is deleted and another member takes the partition
+    /// between the two requests. Safe to repeat after an error.
+    async fn delete_own(&self, names: &[String]) -> Result<(), quorate_client::Error> {
+        for batch in names.chunks(PIPELINED) {
+            let read = |name: &String| self.client.get(&join(&self.owners, name)).send();
+            let reads = Vec::from_iter(batch.iter().map(read));
+            let mut found = Vec::with_capacity(batch.len());
+            for (name, read) in batch.iter().zip(reads) {
+                match read.await {
+                    Ok((data, stat)) => found.push((name, data, stat)),
+                    Err(error) if error.is(Reason::NoNode) => {}
+                    // A znode that we cannot read is not one that we created, unless we hold it.
+                    Err(error)
+                        if error.is(Reason::NoAuth) && !self.releasing.contains_key(name) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            // Nothing is awaited between a znode's check and its delete, so both are in one session.
+            let delete = |(name, data, stat): (&String, Bytes, Stat)| {
+                let token = self.releasing.get(name);
+                let is_ours =
+                    token.is_none_or(|it| *it == stat.czxid) && self.is_ours(&data, &stat);
+                let path = join(&self.owners, name);
+                is_ours.then(|| self.client.delete(&path).if_version(stat.version).send())
+            };
+            for deleted in Vec::from_iter(found.into_iter().filter_map(delete)) {
+                match deleted.await {
+                    Err(error) if error.is(Reason::NoNode) => {}
+                    deleted => deleted?,
+                }
+            }
         }
-        match self.client.delete(&path).if_version(stat.version).await {
-            Err(error) if error.is(Reason::NoNode) => Ok(()),
-            other => other,
-        }
+        Ok(())
     }
 
     fn is_ours(&self, data: &[u8], stat: &Stat) -> bool {
@@ -403,7 +425,10 @@ impl Task {
                 continue;
             };
             let record: Option<Record> = serde_json::from_slice(&node.data).ok();
-            let is_known = self.partitions.iter().any(|partition| partition == name);
+            let is_known = self
+                .partitions
+                .binary_search_by(|it| it.as_str().cmp(name))
+                .is_ok();
             if !is_known || record.is_none() {
                 if self.strangers.len() < PIPELINED && self.strangers.insert(name.to_owned()) {
                     tracing::warn!(path, "ignoring the znode of an unknown partition");
@@ -452,10 +477,9 @@ impl Task {
     ) -> Result<(), quorate_client::Error> {
         let held = self.shared.tokens();
         let strays = owners.iter().filter(|(_, owner)| owner.is_of_our_run);
-        for (name, _) in strays.filter(|(name, _)| !held.contains_key(*name)) {
-            self.delete_own(name, None).await?;
-        }
-        Ok(())
+        let strays = strays.filter(|(name, _)| !held.contains_key(*name));
+        let strays = Vec::from_iter(strays.map(|(name, _)| name.clone()));
+        self.delete_own(&strays).await
     }
 
     /// Deletes all our remaining znodes once no partition is held. They are left over from
@@ -472,24 +496,7 @@ impl Task {
         let names: Vec<String> = names
             .filter(|name| self.partitions.binary_search(name).is_ok())
             .collect();
-        for batch in names.chunks(PIPELINED) {
-            let reads: Vec<_> = batch
-                .iter()
-                .map(|name| self.client.get(&join(&self.owners, name)).send())
-                .collect();
-            for (name, read) in batch.iter().zip(reads) {
-                match read.await {
-                    Ok((data, stat)) if self.is_ours(&data, &stat) => {
-                        self.delete_own(name, None).await?;
-                    }
-                    Ok(_) => {}
-                    // A znode that we cannot read is not one that we created.
-                    Err(error) if error.is(Reason::NoNode) || error.is(Reason::NoAuth) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        Ok(())
+        self.delete_own(&names).await
     }
 
     /// Returns the partitions assigned to us.
@@ -501,7 +508,11 @@ impl Task {
                 let owner = owners.get(name)?;
                 // A znode from our run that we do not hold is about to be deleted.
                 let owner = owner.member.clone().filter(|_| !owner.is_of_our_run)?;
-                self.settling.counted.contains(&owner).then_some(owner)
+                self.settling
+                    .counted
+                    .binary_search(&owner)
+                    .is_ok()
+                    .then_some(owner)
             }
         };
         let owners: BTreeMap<String, String> = self
@@ -586,6 +597,23 @@ impl Task {
         }
         Ok(())
     }
+}
+
+/// Waits for a change below `directory` that the tree may never report: the deletion of a znode that is not among its `owners`.
+/// A round for every event would interrupt the tree's reads, and make the cost of a move quadratic.
+async fn missed_by_tree(
+    events: &mut WatchStream,
+    directory: &str,
+    owners: &BTreeMap<String, Owner>,
+) -> Result<(), End> {
+    while let Item::Event(event) = events.next().await? {
+        let name = event.path.strip_prefix(directory);
+        let name = name.and_then(|name| name.strip_prefix('/'));
+        if event.kind == EventType::NodeDeleted && !name.is_some_and(|it| owners.contains_key(it)) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Reports all partitions as lost when the session has, or may have, ended. An open connection
