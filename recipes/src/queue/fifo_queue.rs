@@ -53,6 +53,8 @@ use crate::shared::waiting::Deadline;
 /// - Items may *complete* out of order, because consumers work concurrently.
 /// - Each item costs a few writes. The queue is listed in one response, which limits it to tens of
 ///   thousands of items (`jute.maxbuffer`). Every waiting consumer is woken for every new item.
+/// - A handle and its clones reuse the listing of a long queue, so keep the handle between takes. A
+///   priority or delay queue is listed again after each put.
 /// - kazoo's `Queue` and `LockingQueue` name their items differently and cannot share this queue;
 ///   see [`PriorityQueue`](crate::PriorityQueue).
 ///

@@ -13,13 +13,15 @@ use bytes::Bytes;
 use quorate_client::operation::Sent;
 use quorate_client::watch::{Item as WatchItem, WatchStream};
 use quorate_client::{
-    AclEntry, Client, Error as ClientError, EventType, Outcome, Read, Reason, SessionId, Unfinished,
+    AclEntry, Client, Error as ClientError, EventType, Outcome, Read, Reason, SessionId, Stat,
+    Unfinished,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 
 use crate::Error;
 use crate::queue::item_name::{Entry, Style, order};
+use crate::queue::listing::{Listing, Search};
 use crate::shared::directory::{Kind, claim_with_acl};
 use crate::shared::mark::{Mark, is_mark, new_name};
 use crate::shared::retry::Retry;
@@ -27,7 +29,7 @@ use crate::shared::waiting::{self, Backoff};
 
 /// The child that locks an item.
 const TAKEN: &str = "taken";
-/// Maximum attempts at an operation that conflicts or whose responses are lost.
+/// Maximum attempts at an operation whose responses are lost or whose znodes keep disappearing.
 const ATTEMPTS: u32 = 16;
 /// Maximum number of items read in one request.
 const BATCH: usize = 64;
@@ -51,6 +53,7 @@ pub(crate) struct Items {
     is_claimed: Arc<AtomicBool>,
     has_warned: Arc<AtomicBool>,
     mark: Arc<Mutex<Mark>>,
+    listing: Arc<parking_lot::Mutex<Option<Arc<Listing>>>>,
 }
 
 impl std::fmt::Debug for Items {
@@ -83,6 +86,7 @@ impl Items {
             is_claimed: Arc::default(),
             has_warned: Arc::default(),
             mark: Arc::new(Mutex::new(Mark::new(client, path))),
+            listing: Arc::default(),
         }
     }
 
@@ -96,14 +100,20 @@ impl Items {
 
     /// Returns the items in queue order, or none if the directory does not exist.
     async fn entries(&self) -> Result<Vec<Entry>, Error> {
-        let names = match waiting::read(&self.client, || self.client.children(&self.path)).await {
-            Ok((names, _)) => names,
-            Err(error) if error.is(Reason::NoNode) => {
-                self.is_claimed.store(false, Ordering::Relaxed);
-                return Ok(Vec::new());
-            }
-            Err(error) => return Err(error.into()),
-        };
+        Ok(self.list().await?.0)
+    }
+
+    /// Like `entries`, and also returns the directory's stat.
+    async fn list(&self) -> Result<(Vec<Entry>, Stat), Error> {
+        let (names, stat) =
+            match waiting::read(&self.client, || self.client.children(&self.path)).await {
+                Ok(listed) => listed,
+                Err(error) if error.is(Reason::NoNode) => {
+                    self.is_claimed.store(false, Ordering::Relaxed);
+                    return Ok(Default::default());
+                }
+                Err(error) => return Err(error.into()),
+            };
         let mut entries = Vec::with_capacity(names.len());
         for name in names {
             match self.style.parse(&name) {
@@ -121,7 +131,7 @@ impl Items {
             }
         }
         order(&mut entries);
-        Ok(entries)
+        Ok((entries, stat))
     }
 
     pub(crate) async fn count(&self) -> Result<usize, Error> {
@@ -141,7 +151,9 @@ impl Items {
         let mut mark = self.mark.lock().await;
         let mut backoff = Backoff::new(&self.client);
         let mut retry = Retry::new(&self.client);
-        for _ in 0..ATTEMPTS {
+        let mut attempts = 0;
+        while attempts < ATTEMPTS {
+            attempts += 1;
             self.claim().await?;
             let session = self.client.session();
             mark.next(session);
@@ -156,7 +168,10 @@ impl Items {
                     }
                     read => read?,
                 };
-                if self.entries().await?.len() + items.len() > bound {
+                // The children include marks, so only a listing can show that the queue is full.
+                let children = usize::try_from(stat.num_children).unwrap_or(bound);
+                let room = bound.checked_sub(items.len());
+                if Some(children) > room && Some(self.entries().await?.len()) > room {
                     return Ok(false);
                 }
                 steps = steps.set(&self.path, data).if_version(stat.version);
@@ -180,7 +195,9 @@ impl Items {
                     continue;
                 }
                 if error.is(Reason::BadVersion) {
-                    // Another put won the race. Back off so that concurrent puts take turns.
+                    // Another put won the race. Back off so that concurrent puts take turns. The queue
+                    // has made progress, so this is no reason to give up.
+                    attempts -= 1;
                     backoff.wait().await;
                     continue;
                 }
@@ -333,7 +350,11 @@ impl Items {
 
     async fn look(&self) -> Result<Look, Error> {
         self.claim().await?;
-        let mut entries = self.entries().await?;
+        if let Some(item) = self.lock_listed().await? {
+            return Ok(Look::Locked(item));
+        }
+        let (mut entries, listed) = self.list().await?;
+        *self.listing.lock() = Listing::of(self.style, listed, &entries).map(Arc::new);
         let mut due_in = None;
         if self.style == Style::Time {
             let now = millis((self.clock)());
@@ -374,6 +395,26 @@ impl Items {
             }
         }
         forbidden.map_or(Ok(Look::Nothing(due_in)), Err)
+    }
+
+    /// Locks the first available item of the last listing. `None` says nothing about the queue.
+    async fn lock_listed(&self) -> Result<Option<Item>, Error> {
+        let Some(listing) = self.listing.lock().clone() else {
+            return Ok(None);
+        };
+        let due = match self.style {
+            Style::Time => millis((self.clock)()),
+            Style::Plain | Style::Priority => u64::MAX,
+        };
+        let (queue, mut search) = ((&self.client, &*self.path), Search::default());
+        while let Some(names) = listing.search(queue, due, &mut search).await {
+            for name in names {
+                if let Some(item) = self.lock_if_allowed(&name, &mut None).await? {
+                    return Ok(Some(item));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Like `lock_one`, but stores an ACL error in `forbidden`. An inaccessible item must not block
@@ -444,7 +485,7 @@ impl Items {
         &self,
         path: String,
         held: Held,
-        reading: Option<Sent<(Bytes, quorate_client::Stat)>>,
+        reading: Option<Sent<(Bytes, Stat)>>,
     ) -> Result<Option<Item>, Error> {
         let read = match reading {
             Some(reading) => reading.await,

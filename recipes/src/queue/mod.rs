@@ -4,4 +4,5 @@ pub(crate) mod delay_queue;
 pub(crate) mod fifo_queue;
 pub(crate) mod item_name;
 pub(crate) mod items;
+mod listing;
 pub(crate) mod priority_queue;
