@@ -29,6 +29,9 @@ class Setup:
     def programs(self) -> list[str | Path]:
         return ["--quorate", self.quorate, "--zookeeper-classpath", self.zookeeper_jars / "*"]
 
+    def sdk_variables(self) -> dict[str, str]:
+        return {"QUORATE_BIN": str(self.quorate), "PYTHONPATH": str(ROOT / "sdk/python/src")}
+
     def bench_flags(self, samples: Path) -> list[str | Path]:
         return [*self.programs(), "--etcd", self.etcd_tools / "etcd", "--samples", samples]
 
@@ -49,7 +52,7 @@ def load(systems: list[str], setup: Setup, samples: Path) -> str:
 
 
 def zones(systems: list[str], setup: Setup, samples: Path) -> str:
-    flags = [f"--rounds={setup.rounds}", *only("at a follower", "set, 1 KiB, 30 x 10")]
+    flags = [f"--rounds={setup.rounds}", *only("at a follower", "set, 1 KiB, 30 x 10", "sync and get, 1 KiB, 1 x 1")]
     return run("bench/zones/run", setup.bench, *systems, *flags, *setup.bench_flags(samples))
 
 
@@ -61,6 +64,10 @@ def memory(setup: Setup, samples: Path) -> str:
 def kubernetes(setup: Setup, samples: Path) -> str:
     flags = ["--servers=3", f"--runs={setup.rounds}", "--seconds=10", "--nodes=5000"]
     return run(setup.bench, "kubernetes", *flags, *setup.bench_flags(samples))
+
+
+def features(names: str, setup: Setup, samples: Path) -> str:
+    return run(setup.bench, "features", f"--only={names}", f"--rounds={setup.rounds}", *setup.bench_flags(samples))
 
 
 def faults(arguments: list[str], setup: Setup, samples: Path) -> str:
@@ -82,11 +89,17 @@ def overlaps(setup: Setup, samples: Path) -> str:
 
 
 def holders(setup: Setup, samples: Path) -> str:
-    variables = {"QUORATE_BIN": str(setup.quorate), "PYTHONPATH": str(ROOT / "sdk/python/src")}
+    variables = setup.sdk_variables()
     report = run(sys.executable, "sdk/conformance/availability.py", "--plain", *SERVER_FAULTS, *LANGUAGES, **variables)
     # The first cell is the holder on the leader, which is the server that fails.
     for lock, outcome in re.findall(r"^\| \w+, (current|plain) \| ([^|]+) \|", report, re.MULTILINE):
         add(samples, lock, "stopped", int(outcome != "kept"))
+    return report
+
+
+def libraries(setup: Setup, samples: Path) -> str:
+    report = run(sys.executable, "bench/locks/libraries.py", f"--runs={setup.rounds}", **setup.sdk_variables())
+    samples.write_text(report)
     return report
 
 
@@ -103,6 +116,11 @@ PARTS: dict[str, Callable[[Setup, Path], str]] = {
     "faults": partial(faults, SLOW_FAULTS),
     "overlaps": overlaps,
     "holders": holders,
+    "libraries": libraries,
+    "recipes": partial(features, "orders,permits,queue,partitioner"),
+    "commands": partial(features, "who,ls,cp,cp-to-server"),
+    "idle-locks": partial(features, "idle-locks"),
+    "leases": partial(features, "leases"),
     "memory": memory,
     "kubernetes": kubernetes,
 }

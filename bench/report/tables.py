@@ -3,6 +3,7 @@
 import re
 import statistics
 
+from bench.report.features import features
 from bench.report.parts import OVERLAP_TRIALS
 from bench.report.samples import Samples, number, spread, table
 
@@ -31,6 +32,8 @@ LOAD = {
 }
 ZONES = {
     "One write at a time (ms)": LONE_WRITE,
+    "An up-to-date read, at the leader (ms)": "sync and get, 1 KiB, 1 x 1, at the leader: p50 ms",
+    "An up-to-date read, at a follower (ms)": "sync and get, 1 KiB, 1 x 1, at a follower: p50 ms",
     "Taking a free lock (ms)": FREE_LOCK,
     "Handing over a lock (ms)": "lock held for 10 ms, 10 contenders, at a follower: p50 ms",
     "Writes per second, 300 in flight": f"{WRITES}: ops/s",
@@ -61,6 +64,9 @@ bars show the ranges."""
 LOAD_NOTE = """\
 Each system has three servers. Latencies are medians, except for the p99. An up-to-date read is a `sync` and a `get`,
 or a linearizable range; ZooKeeper's leader does not confirm its quorum for it."""
+ZONES_NOTE = """\
+Latencies are medians, for clients of a follower unless stated otherwise. An up-to-date read needs at least one round
+trip; ZooKeeper's leader does not confirm its quorum for it."""
 LOCK_METHODS = """\
 - **Two holders:** a command runs under `quorate lock` or under kazoo's lock, and the holder's network is then cut.
 - **Stopped holders:** the leader is killed once and frozen once, while a Python, a Go and a Java client of that
@@ -130,10 +136,11 @@ def tables(run: Run) -> dict[str, str]:
     return {
         "plot": PLOT,
         "load": f"{both_apis(run, 'load', LOAD)}\n\n{LOAD_NOTE}",
-        "zones": f"{both_apis(run, 'zones', ZONES)}\n\nLatencies are medians for clients of a follower.",
+        "zones": f"{both_apis(run, 'zones', ZONES)}\n\n{ZONES_NOTE}",
         "failures": f"{failures(run)}\n\nWrites begin every 10 ms in the first row, and every 100 ms for other pauses.",
         "locks": locks(run),
         "lock-methods": LOCK_METHODS,
+        "features": features(run),
         "memory": pair(run["memory"], "ZooKeeper", MEMORY),
         "kubernetes": pair(run["kubernetes"], "etcd", KUBERNETES),
         "headlines": headlines(run),

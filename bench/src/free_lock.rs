@@ -32,6 +32,11 @@ const JARS: [&str; 8] = [
 /// Each run starts a JVM, which is slow until it has compiled Curator.
 const JVM_WARMUP: Duration = Duration::from_secs(5);
 
+pub(crate) fn curator_classpath() -> String {
+    JARS.map(|jar| format!("/usr/share/java/{jar}.jar"))
+        .join(":")
+}
+
 pub(crate) async fn measure(job: &Job<'_>, servers: &Servers) -> Result<Outcome> {
     let root = unique_root();
     if servers.speaks_etcd {
@@ -46,9 +51,12 @@ pub(crate) async fn measure(job: &Job<'_>, servers: &Servers) -> Result<Outcome>
     if servers.system != System::Zookeeper {
         return measure_recipes(job, &root).await;
     }
-    let jars = JARS.map(|jar| format!("/usr/share/java/{jar}.jar"));
     let mut java = Command::new("java");
-    java.args(["-cp", &jars.join(":"), &format!("{PROGRAMS}/FreeLock.java")]);
+    java.args([
+        "-cp",
+        &curator_classpath(),
+        &format!("{PROGRAMS}/FreeLock.java"),
+    ]);
     measure_program(java, job, &root, JVM_WARMUP).await
 }
 

@@ -10,6 +10,7 @@ mod crowd;
 mod error;
 mod etcd;
 mod failover;
+mod features;
 mod floor;
 mod free_lock;
 mod gigabytes;
@@ -21,6 +22,7 @@ mod lock;
 mod machine;
 mod memory;
 mod probe;
+mod proxy;
 mod run;
 mod samples;
 mod servers;
@@ -87,6 +89,8 @@ enum Command {
     CompareEnsemble(compare::CompareArgs),
     /// Kill the leader again and again, and report how long writes pause
     Failover(failover::FailoverArgs),
+    /// Measure recipes, commands, leases and the deletion of idle locks at two sizes, beside ZooKeeper or etcd
+    Features(features::FeaturesArgs),
     /// Measure snapshots, a restart and a catch-up on three servers that hold gigabytes
     Gigabytes(gigabytes::GigabytesArgs),
     /// Compare a build with an earlier one (--before), and exit with code 1 if it is slower or cannot be measured
@@ -166,6 +170,7 @@ async fn obey(command: Command) -> Result<()> {
         Command::Memory(args) => print(&memory::memory(&args).await?),
         Command::Stages(args) => print(&stages::stages(&args).await?),
         Command::Failover(args) => print(&failover::failover(&args).await?),
+        Command::Features(args) => features::features(&args),
         Command::Zones(args) => print(&zones::zones(&args).await?),
     }
 }

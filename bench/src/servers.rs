@@ -95,7 +95,7 @@ pub(crate) struct Programs {
     pub(crate) dir: PathBuf,
     /// The Quorate binary to measure
     #[arg(long, default_value = default_binary())]
-    quorate: PathBuf,
+    pub(crate) quorate: PathBuf,
     /// An earlier Quorate binary to compare with. Required by guard; also used by compare, compare-ensemble, failover,
     /// kubernetes and zones
     #[arg(long, value_parser = parse_existing_file)]

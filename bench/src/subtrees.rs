@@ -3,19 +3,15 @@
 //! The client is behind a proxy that counts, and that can cut it off. A probe writes and pings meanwhile.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use parking_lot::Mutex;
 use quorate_client::Client;
-use tokio::io::{self, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 
 use crate::print;
 use crate::probe::Probe;
+use crate::proxy::{Proxy, Traffic};
 use crate::servers::{Programs, Servers, System};
 
 #[derive(Args, Debug)]
@@ -27,66 +23,16 @@ pub(crate) struct SubtreesArgs {
     programs: Programs,
 }
 
-/// What has crossed the proxy.
-#[derive(Default)]
-struct Traffic {
-    requests: u64,
-    bytes: u64,
-    /// Of the first frame: a client that comes back waits for a while of its own before.
-    begun: Option<Instant>,
-}
-
-async fn pump(
-    from: impl io::AsyncRead + Unpin,
-    to: impl io::AsyncWrite + Unpin,
-    traffic: &Mutex<Traffic>,
-    are_requests: bool,
-) -> io::Result<()> {
-    let (mut from, mut to) = (
-        BufReader::with_capacity(1 << 16, from),
-        BufWriter::with_capacity(1 << 16, to),
-    );
-    loop {
-        let length = from.read_u32().await?;
-        {
-            let mut traffic = traffic.lock();
-            traffic.requests += u64::from(are_requests);
-            traffic.bytes += 4 + u64::from(length);
-            traffic.begun.get_or_insert_with(Instant::now);
-        }
-        to.write_u32(length).await?;
-        io::copy_buf(&mut (&mut from).take(length.into()), &mut to).await?;
-    }
-}
-
-/// One connection at a time, while it is open.
-async fn proxy(
-    listener: TcpListener,
-    server: SocketAddr,
-    traffic: Arc<Mutex<Traffic>>,
-    mut is_open: watch::Receiver<bool>,
-) -> io::Result<()> {
-    loop {
-        let (mut client, _) = listener.accept().await?;
-        if !*is_open.borrow_and_update() {
-            continue;
-        }
-        let mut server = TcpStream::connect(server).await?;
-        client.set_nodelay(true).and(server.set_nodelay(true))?;
-        let ((asked, told), (answered, sent)) = (client.split(), server.split());
-        tokio::select! {
-            _ = pump(asked, sent, &traffic, true) => {}
-            _ = pump(answered, told, &traffic, false) => {}
-            _ = is_open.changed() => {}
-        }
-    }
-}
-
 fn child(parent: &str, number: usize) -> String {
     format!("{parent}/child-{number:010}")
 }
 
-async fn plant(client: &Client, parent: &str, children: usize, data: &[u8]) -> Result<()> {
+pub(crate) async fn plant(
+    client: &Client,
+    parent: &str,
+    children: usize,
+    data: &[u8],
+) -> Result<()> {
     client.create(parent, b"").await?;
     for first in (0..children).step_by(1_000) {
         let numbers = first..children.min(first + 1_000);
@@ -119,9 +65,8 @@ pub(crate) async fn subtrees(args: &SubtreesArgs) -> Result<()> {
 }
 
 async fn play(system: System, server: SocketAddr, thousand: usize) -> Result<()> {
-    let (listener, traffic) = (TcpListener::bind("127.0.0.1:0").await?, Arc::default());
-    let (address, (open, is_open)) = (listener.local_addr()?, watch::channel(true));
-    let proxy = tokio::spawn(proxy(listener, server, Arc::clone(&traffic), is_open));
+    let proxy = Proxy::start(server, Duration::ZERO).await?;
+    let (address, traffic, open) = (proxy.address, &proxy.traffic, &proxy.open);
     let connect = |address: SocketAddr| {
         let builder = Client::builder(&address.to_string()).reply_bytes_max(256 << 20);
         builder.session_timeout(Duration::from_secs(40)).connect()
@@ -134,6 +79,7 @@ async fn play(system: System, server: SocketAddr, thousand: usize) -> Result<()>
             requests,
             bytes,
             begun,
+            ..
         } = std::mem::take(&mut *traffic.lock());
         let (begun, ended) = (begun.context("nothing was sent")?, Instant::now());
         // For the answer that the probe is waiting for.
@@ -206,6 +152,5 @@ async fn play(system: System, server: SocketAddr, thousand: usize) -> Result<()>
         ensure!(names == 1_000 * thousand, "{names} children were listed");
         report(format!("list {names} children, the {time} time")).await?;
     }
-    proxy.abort();
     probe.stop().map(drop)
 }

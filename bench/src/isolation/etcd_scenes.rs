@@ -13,10 +13,9 @@ use quorate_etcd::wire::{
 use super::Stage;
 use crate::etcd::channel::Channel;
 use crate::etcd::{
-    DELETE_RANGE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH, grant_lease, requests,
+    DELETE_RANGE, KEEP_ALIVE, PUT, RANGE, TXN, TXN_OPERATIONS_MAX, WATCH, grant_lease, requests,
 };
 
-const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 /// Below etcd's limit for a request.
 const TXN_BYTES_MAX: usize = 1 << 20;
 const LEASE_SECONDS: i64 = 30;

@@ -127,9 +127,21 @@ fn cells() -> Vec<Cell> {
         cell.run.hold = HOLD;
         cell
     };
+    let reads = |clients, outstanding, at| {
+        cell(
+            "sync and get, 1 KiB",
+            Op::SyncedGet,
+            clients,
+            outstanding,
+            at,
+        )
+    };
     vec![
         writes(1, 1, At::Leader),
         writes(1, 1, At::Follower),
+        reads(1, 1, At::Leader),
+        reads(1, 1, At::Follower),
+        reads(30, 10, At::All),
         held_lock(At::Leader),
         held_lock(At::Follower),
         cell("lock released immediately", Op::Lock, 10, 1, At::All),
@@ -186,12 +198,13 @@ async fn measure_all(
     Ok(results)
 }
 
-/// Returns the time that the delays alone add to one write, if all clients are at one server.
+/// Returns the time that the delays alone add to one operation, if all clients are at one server.
 ///
-/// The leader needs a round trip to a follower and that follower's sync. A follower adds a round trip: it forwards the
-/// write, and is notified of the commit.
-fn bound(at: At, delays: Delays) -> Option<Duration> {
-    match at {
+/// For a write, the leader needs a round trip to a follower and that follower's sync. A follower adds a round trip: it forwards the
+/// write, and is notified of the commit. An up-to-date read needs one round trip, because any two servers are a quorum.
+fn bound(cell: &Cell, delays: Delays) -> Option<Duration> {
+    match cell.at {
+        At::Leader | At::Follower if cell.run.op == Op::SyncedGet => Some(delays.round_trip),
         At::Leader => Some(delays.round_trip + delays.sync),
         At::Follower => Some(2 * delays.round_trip + delays.sync),
         At::All => None,
@@ -209,7 +222,7 @@ fn table(cells: &[Cell], results: &[Runs]) -> String {
             let quorate = systems.get(&System::Quorate);
             let quorate = quorate.filter(|_| *system != System::Quorate);
             let pairs = || quorate.into_iter().flatten().zip(runs);
-            let over_bound = |run: &Run| Some(p50(run) / ms(bound(cell.at, run.delays)?));
+            let over_bound = |run: &Run| Some(p50(run) / ms(bound(cell, run.delays)?));
             rows.push(vec![
                 cell.title(),
                 system.to_string(),
@@ -263,13 +276,14 @@ mod tests {
 
     #[test]
     fn latency_is_compared_with_the_bound_for_the_clients_server() {
-        for (at, expected) in [
-            (At::Leader, "2.00 (1.00 to 3.00)"),
-            (At::Follower, "1.50 (0.75 to 2.25)"),
-            (At::All, "-"),
+        for (op, at, expected) in [
+            (Op::Set, At::Leader, "2.00 (1.00 to 3.00)"),
+            (Op::Set, At::Follower, "1.50 (0.75 to 2.25)"),
+            (Op::Set, At::All, "-"),
+            (Op::SyncedGet, At::Follower, "6.00 (3.00 to 9.00)"),
         ] {
             let runs = Runs::from([(System::Quorate, vec![run(9), run(3), run(6)])]);
-            let table = table(&[writes(1, 1, at)], &[runs]);
+            let table = table(&[cell("", op, 1, 1, at)], &[runs]);
             let row = table.lines().nth(2).unwrap();
             assert_eq!(row.split(" | ").nth(5), Some(expected), "{row}");
         }
