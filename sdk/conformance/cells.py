@@ -223,6 +223,27 @@ def lost_create_response(cell):
     assert not cell.children()
 
 
+@cell_for(["python", "go", "java"])
+def idle_lock(cell):
+    """Rules 6 and 9 on a path that is created with its contender: after a lost response, and beside a plain lock."""
+    cell.hold("idle").finish()
+    cell.admin.delete(cell.path, recursive=True)
+    link = cell.link()
+    link.lose_response(MULTI, containing=b"-lock-")
+    holder = cell.start("idle", link=link)
+    assert link.has_lost.wait(LIMIT_S)
+    link.heal()
+    holder.expect("start")
+    assert len(cell.children()) == 2
+    plain = cell.admin.Lock(cell.path)
+    assert not plain.acquire(blocking=False)
+    successor = cell.queue_up("idle", implementation=cell.implementation)
+    holder.finish()
+    successor.expect("start")
+    successor.finish()
+    check_empty(cell)
+
+
 @every
 def lost_grant_and_release_responses(cell):
     """Rules 3 and 5: the result is a success, although the successor has replaced the record."""

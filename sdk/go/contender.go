@@ -43,7 +43,9 @@ type contender struct {
 	// owner is the session of the contender's znode, or 0 if that has to be read.
 	owner int64
 	// isUnsure is true if znodes with these prefixes may exist, although their names are unknown.
-	isUnsure  bool
+	isUnsure bool
+	// hasWaited is true once the contender has found another ahead of it.
+	hasWaited bool
 	granted   grant
 	record    *record
 	successor successor
@@ -162,7 +164,7 @@ func (c *contender) advance() (bool, error) {
 		c.owner = own.EphemeralOwner
 	}
 	if v.placeOf(c.name) < 0 {
-		if v, err = c.survey(nil); err != nil {
+		if v, err = c.survey(nil, c.hasWaited || !c.line.isContended()); err != nil {
 			return false, err
 		}
 	}
@@ -188,27 +190,40 @@ func (c *contender) advance() (bool, error) {
 
 // join creates the contender's znode, unless it is too early for that. The view may be empty, or older than the znode.
 func (c *contender) join() (v view, err error) {
-	if c.limit < shortLimit || c.remaining() <= 0 || !c.line.isChecked.Load() {
+	// A short-lived path is expected to be missing, so only a try reads it first.
+	isChecked := c.line.isChecked.Load()
+	isMissing := !isChecked
+	if c.limit < shortLimit || c.remaining() <= 0 || !isChecked && !c.deletesWhenIdle {
 		if err = c.inspect(); err != nil && err != zk.ErrNoNode {
 			return v, err
 		}
+		isMissing = err != nil
 	}
-	isMissing, session := err != nil, c.conn.SessionID()
+	session := c.conn.SessionID()
 	if !c.confirm(session) || isClosed(c.ended) {
 		return v, nil
 	}
-	// The contender follows immediately, because a container that has never had a child is not deleted.
-	if isMissing {
-		if err = c.createDirectory(); err == zk.ErrNodeExists {
-			return v, nil
-		} else if err != nil {
-			return v, err
-		}
+	if !isMissing {
+		return c.enqueue(session)
 	}
+	var directoryErr error
+	pipeline(func() { directoryErr = c.createDirectory() }, func() { v, err = c.enqueue(session) })
+	switch {
+	case err != zk.ErrNoNode, directoryErr == zk.ErrNodeExists:
+		return v, err
+	case directoryErr != nil:
+		return v, directoryErr
+	}
+	// The contender came first. It follows immediately, because a container that has never had a child is not deleted.
+	return c.enqueue(session)
+}
+
+// enqueue creates the znodes and reads the lock in one round trip.
+func (c *contender) enqueue(session int64) (view, error) {
 	requests := c.creations(session)
 	var results []zk.MultiResponse
 	var createErr error
-	v, err = c.survey(func() { results, createErr = c.multi(requests...) })
+	v, err := c.survey(func() { results, createErr = c.multi(requests...) }, !c.line.isContended())
 	c.noteCreation(results, session, createErr)
 	if err == zk.ErrNoNode {
 		// The reads may have preceded the create, so this does not show that the new znode is gone.
@@ -254,6 +269,12 @@ func (c *contender) multi(requests ...any) ([]zk.MultiResponse, error) {
 
 // take obtains the token of a contender that is first.
 func (c *contender) take(v view, isNew bool) (isGranted bool, err error) {
+	if v.record == nil {
+		if v.record, err = c.takeRecord(); err != nil {
+			return false, err
+		}
+		c.record = v.record
+	}
 	var token int64
 	switch r := v.record; {
 	case r.holder() == c.name:
@@ -264,12 +285,19 @@ func (c *contender) take(v view, isNew bool) (isGranted bool, err error) {
 		// even then: every earlier holder had its token before its znode was deleted, and no later one has a znode yet.
 		token = v.listed.Pzxid
 	default:
-		if c.record, err = c.write(r.granted(c.name, c.identity, c.session.timeout(), 0)); err != nil {
+		write := func() { c.record, err = c.write(r.granted(c.name, c.identity, c.session.timeout(), 0)) }
+		if c.recipe == recipeLock && len(v.queue) == 1 {
+			// The previous holder has often queued again by now. A grant to it saves it this write.
+			v, _ = c.look(c.line, write, false)
+		} else {
+			write()
+		}
+		if err != nil {
 			return false, err
 		}
 		token = c.record.mzxid
 	}
-	c.granted, c.successor = grant{token, c.owner, c.node()}, successorIn(v)
+	c.granted, c.successor = grant{token, c.owner, c.node()}, c.successorIn(v)
 	return c.confirm(c.owner), nil
 }
 
@@ -282,8 +310,8 @@ func (c *contender) confirm(id int64) bool {
 }
 
 // survey is like look, and warns once of a contender that may not wait for this one.
-func (c *contender) survey(first func()) (view, error) {
-	v, err := c.look(c.line, first)
+func (c *contender) survey(first func(), readsRecord bool) (view, error) {
+	v, err := c.look(c.line, first, readsRecord)
 	if !isTransient(err) {
 		c.line.isChecked.Store(err == nil)
 		c.obstacle.Store(&errNoResponse)
@@ -331,7 +359,7 @@ func (c *contender) find() error {
 
 // inspect reads before it writes, so that a wrong path stays untouched and a try on a taken lock writes nothing.
 func (c *contender) inspect() error {
-	v, err := c.survey(nil)
+	v, err := c.survey(nil, true)
 	if len(v.queue) == 0 || c.remaining() > 0 {
 		return err
 	}
@@ -339,7 +367,7 @@ func (c *contender) inspect() error {
 	if _, err := c.conn.Sync(c.path); err != nil {
 		return err
 	}
-	if v, err = c.survey(nil); len(v.queue) > 0 {
+	if v, err = c.survey(nil, true); len(v.queue) > 0 {
 		return errTaken
 	}
 	return err
@@ -347,6 +375,7 @@ func (c *contender) inspect() error {
 
 // waitBehind waits for a change of the nearest contender.
 func (c *contender) waitBehind(nearest child) error {
+	c.hasWaited = true
 	c.obstacle.Store(&errTaken)
 	changed, err := c.session.watch(c.path + "/" + nearest.name)
 	if err == zk.ErrNoNode {

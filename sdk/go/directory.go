@@ -15,7 +15,7 @@ import (
 // readsMax limits the concurrent reads of children, behind which the heartbeat would wait.
 const readsMax = 32
 
-// A view is the result of two concurrent reads. The record may be older or newer than the list.
+// A view is the result of two concurrent reads. The record may be older or newer than the list, and is nil if it was not read.
 type view struct {
 	queue []child
 	// names also has the companions.
@@ -28,25 +28,31 @@ func (v view) placeOf(name string) int {
 	return slices.IndexFunc(v.queue, func(it child) bool { return it.name == name })
 }
 
-// look lists the contenders and reads the record. If first is given, its request shares their round trip. It nearly always
-// precedes them, but go-zookeeper guarantees no order among goroutines.
-func (t *target) look(l *line, first func()) (v view, err error) {
+// pipeline lets the requests of two functions share a round trip. The first nearly always precedes the second, but
+// go-zookeeper guarantees no order among goroutines. A nil function is skipped.
+func pipeline(first, second func()) {
+	if first == nil {
+		second()
+		return
+	}
+	done := make(chan struct{})
+	go func() { defer close(done); second() }()
+	first()
+	<-done
+}
+
+// look lists the contenders, in the round trip of first if that is given. Only a path that is known to belong to this recipe
+// may be listed without its record.
+func (t *target) look(l *line, first func(), readsRecord bool) (v view, err error) {
 	var names []string
 	var listErr error
-	var requests sync.WaitGroup
-	requests.Add(2)
-	read := func() {
-		defer requests.Done()
-		go func() { defer requests.Done(); names, v.listed, listErr = t.session.conn.Children(t.path) }()
-		v.record, err = t.parse(t.session.conn.Get(t.path))
+	var read func()
+	if readsRecord {
+		read = func() { v.record, err = t.parse(t.session.conn.Get(t.path)) }
 	}
-	if first == nil {
-		read()
-	} else {
-		go read()
-		first()
-	}
-	requests.Wait()
+	pipeline(first, func() {
+		pipeline(read, func() { names, v.listed, listErr = t.session.conn.Children(t.path) })
+	})
 	if err = cmp.Or(listErr, err); err != nil {
 		return v, err
 	}
@@ -54,7 +60,7 @@ func (t *target) look(l *line, first func()) (v view, err error) {
 		return v, err
 	}
 	v.names = names
-	v.queue, err = queueOf(t.path, names, v.record)
+	v.queue, err = queueOf(t.path, names, cmp.Or(v.record, assumedRecord(t.recipe)))
 	return v, err
 }
 

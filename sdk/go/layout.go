@@ -73,6 +73,11 @@ func parseRecord(path, recipe string, data []byte, version int32, mzxid int64) (
 	return r, nil
 }
 
+// assumedRecord stands for the record of a path that is known to belong to this recipe.
+func assumedRecord(recipe string) *record {
+	return &record{recipe: recipe, fields: map[string]json.RawMessage{"recipe": nil}}
+}
+
 // field returns the zero value for a field that is missing or has another type.
 func field[T any](r *record, key string) (value T) {
 	if data := r.fields[key]; data != nil {

@@ -32,7 +32,7 @@ func (t *target) readLeader() (*Leader, error) {
 	if _, err := t.session.conn.Sync(t.path); err != nil {
 		return nil, err
 	}
-	v, err := t.look(&line{}, nil)
+	v, err := t.look(&line{}, nil, true)
 	if err != nil || len(v.queue) == 0 {
 		return nil, err
 	}

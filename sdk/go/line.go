@@ -7,6 +7,7 @@ import (
 	"container/list"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 const (
@@ -40,6 +41,8 @@ type line struct {
 	// witnesses counts the active contenders that hold the lock or are behind another. busy is closed while there is one.
 	witnesses int
 	busy      chan struct{}
+	// contendedUntil is shortly after the last release that had a successor.
+	contendedUntil time.Duration
 }
 
 // enter returns true if the contender is active, and the caller must start it.
@@ -114,6 +117,20 @@ func (l *line) whenBusy() <-chan struct{} {
 	l.all.mutex.Lock()
 	defer l.all.mutex.Unlock()
 	return l.busy
+}
+
+// noteSuccessor reports a release with another contender behind it.
+func (l *line) noteSuccessor() {
+	l.all.mutex.Lock()
+	defer l.all.mutex.Unlock()
+	l.contendedUntil = now() + brief
+}
+
+// isContended returns true if a new contender will probably have to wait, and so needs no record yet.
+func (l *line) isContended() bool {
+	l.all.mutex.Lock()
+	defer l.all.mutex.Unlock()
+	return l.isChecked.Load() && (l.witnesses > 0 || now() < l.contendedUntil)
 }
 
 // remember adds an entry to a cache, and evicts an arbitrary one if the cache is full.

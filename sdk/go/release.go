@@ -22,8 +22,8 @@ type successor struct {
 	identity string
 }
 
-func successorIn(v view) successor {
-	if len(v.queue) < 2 || v.record.recipe != recipeLock || v.queue[1].recipe != "" || v.queue[1].mark() == "" {
+func (c *contender) successorIn(v view) successor {
+	if len(v.queue) < 2 || v.queue[0].name != c.name || c.recipe != recipeLock || v.queue[1].recipe != "" || v.queue[1].mark() == "" {
 		return successor{}
 	}
 	return successor{child: v.queue[1]}
@@ -153,6 +153,9 @@ func (c *contender) release(r *record) error {
 		}
 	}
 	results, err := c.deleteWith(append([]any{c.update(r)}, extras...)...)
+	if err == nil && c.successor.name != "" {
+		c.line.noteSuccessor()
+	}
 	if next != nil {
 		next.noteCreation(results, c.owner, err)
 		go next.run()

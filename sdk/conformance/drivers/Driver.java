@@ -191,6 +191,7 @@ final class Driver {
         System.out.println("ready");
         Options settings = Options.DEFAULT.withIdentity(arguments[2]);
         settings = options.contains("kazoo") ? settings.withKazooNames() : settings;
+        settings = options.contains("idle") ? settings.withDeleteWhenIdle() : settings;
         settings = options.contains("tolerate") ? settings.withExitOnOverrun(false) : settings;
         Work work = held -> work(held.token(), held::isStopping);
         if (options.contains("elect")) {

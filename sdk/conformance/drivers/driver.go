@@ -137,6 +137,9 @@ func main() {
 	if has("kazoo") {
 		options = append(options, quorate.WithKazooNames())
 	}
+	if has("idle") {
+		options = append(options, quorate.WithDeleteWhenIdle())
+	}
 	if has("tolerate") {
 		options = append(options, quorate.WithExitOnOverrun(false))
 	}

@@ -154,6 +154,8 @@ def main():
     threading.Thread(target=start_jobs, args=(Jobs(client, options, identity, witness),), daemon=True).start()
     report("ready")
     settings = {"identity": identity, "kazoo_names": "kazoo" in options}
+    if "idle" in options:
+        settings["delete_when_idle"] = True
     if "tolerate" in options:
         settings["exit_on_overrun"] = False
     if "elect" in options:

@@ -82,9 +82,7 @@ def test_a_waiter_that_gives_up_releases_a_grant_that_it_has_not_seen(client, pa
     assert record(client, path)["released"] and record(client, path)["token"] == stat.mzxid
 
 
-def test_a_waiter_ignores_a_grant_whose_znode_has_been_deleted(client, path, spawn, monkeypatch):
-    # Only a waiter that knows its successor accepts a grant without a list.
-    monkeypatch.setattr("quorate_locks._place.Place.find_successor", lambda _: True)
+def test_a_waiter_ignores_a_grant_whose_znode_has_been_deleted(client, path, spawn):
     gate = occupy(client, path)
     waiter = spawn(take, Lock(client, path))
     wait_until(lambda: client._data_watchers.get(gate))

@@ -42,7 +42,7 @@ class _Contender:
         self._session, self._loop, self._path = tenure.session, tenure.runtime.loop, tenure.target.path
         self._directory = Directory(tenure.target, tenure.runtime)
         self._line, self._place = self._directory.line, Place(tenure, self._directory)
-        # The lock's znode was found not to exist.
+        # The lock's znode was found not to exist, or is expected not to.
         self._is_missing = False
 
     async def run(self) -> None:
@@ -118,6 +118,8 @@ class _Contender:
         await self._place.find()
         if self._place.name:
             return await self._examine(self._directory.children(), self._directory.read())
+        # A short-lived path is expected to be missing, so only a try reads it first.
+        self._is_missing |= self._tenure.target.is_container and not (self._is_try or self._line.is_checked)
         if (self._is_try or not self._line.is_checked) and not self._is_missing:
             await self._inspect()
         return await self._confirm(self._session.connected_id) and not self._tenure.has_ended and await self._join()
@@ -145,7 +147,8 @@ class _Contender:
         parent = directory.create() if self._is_missing else None
         creation, listing = self._place.create(), directory.children()
         # Only the first contender needs the record.
-        reading = None if self._line.blocked or now() - self._line.handed_over_at < _BRIEF_S else directory.read()
+        is_contended = self._line.blocked or now() - self._line.handed_over_at < _BRIEF_S
+        reading = None if is_contended and not parent else directory.read()
         self._is_missing = False
         try:
             await self._place.created(creation)
@@ -180,7 +183,7 @@ class _Contender:
             await place.withdraw()
             return False
         if await self._wait_behind(ahead):
-            return not self._tenure.has_ended and await self._accept_grant()
+            return not self._tenure.has_ended and self._accept_grant()
         record = record or await directory.record()
         if not await self._confirm(owner):
             # If even steady heartbeats are too slow, keeping the place would block all other contenders.
@@ -195,24 +198,24 @@ class _Contender:
             # holder had its token before its znode was deleted, and no later one has a znode yet.
             place.token = listed.pzxid
         else:
-            place.find_successor()
+            # The previous holder has often queued again by now. A grant to it saves it this write.
+            is_last = not place.find_successor() and queue[-1].name == place.name
+            later = directory.children() if is_last and record.recipe == _layout.LOCK else None
             record = await directory.write(place.name, place.granted(record, None))
+            if later:
+                with contextlib.suppress(exceptions.KazooException, IncompatiblePath):
+                    await self._note_list(later)
             place.token = record.mzxid
         place.record = record
         return await self._confirm(owner)
 
-    async def _accept_grant(self) -> bool:
-        """Returns true if the predecessor has granted us the lock, which takes no further list."""
+    def _accept_grant(self) -> bool:
+        """Returns true if a predecessor of this client has granted us the lock, which takes no request."""
         own = self._line.neighbours.get(self._place.name)
         record, owner = own.grant if own else None, self._tenure.owner
-        if not self._place.find_successor():
-            # The next step lists the children for a successor, and reads the record in the same round trip.
+        if not (record and self._place.find_successor()):
+            # The next step reads the record, and a list that shows both our znodes and any successor.
             return False
-        if not record:
-            # The record still names a znode that was deleted after its grant, and a plain lock may have taken over.
-            reading, presence = self._directory.read(), self._directory.read_child(self._place.name)
-            await presence
-            record = await self._directory.record(reading)
         if record.holder != self._place.name or self._session.has_ended(owner) or not self._session.confirms(owner):
             return False
         self._place.token, self._place.record = record.token, record
@@ -242,25 +245,17 @@ class _Contender:
             self._refuse_if_late()
             self._line.blocked.add(wake)
             try:
-                await self._wait_for_turn()
+                # A stopped client fires no watches.
+                while not await wake.wait(1) and not self._session.has_ended(self._tenure.owner):
+                    pass
             finally:
                 self._line.blocked.discard(wake)
             self._refuse_if_late()
             return True
         return False
 
-    async def _wait_for_turn(self) -> None:
-        line, wake, started_at = self._line, self._tenure.wake, now()
-        # On a busy lock, a successor has usually queued by half-time. Finding it now shortens the handover.
-        if line.last_wait_s < 1 and not await wake.wait(line.last_wait_s / 2) and not self._place.find_successor():
-            await self._list()
-        # A stopped client fires no watches.
-        while not await wake.wait(1) and not self._session.has_ended(self._tenure.owner):
-            pass
-        line.last_wait_s = now() - started_at
-
-    async def _list(self, wake: Signal | None = None) -> None:
-        names, _ = await self._directory.children(wake)
+    async def _note_list(self, listing: Response) -> None:
+        names, _ = await listing
         await self._directory.queue(names)
         self._place.find_successor()
 
@@ -319,7 +314,7 @@ class _Contender:
                     continue
                 changed.clear()
                 try:
-                    await self._list(changed)
+                    await self._note_list(self._directory.children(changed))
                 except TRANSIENT:
                     changed.set()
                 await self._loop.sleep(_SURVEY_S)

@@ -1,6 +1,7 @@
 """Version 1 of the znode layout (docs/reference/lock-layout.md): contenders' names and the record. No I/O."""
 
 import functools
+import hashlib
 import itertools
 import json
 import math
@@ -54,6 +55,15 @@ class Child(NamedTuple):
     sees: tuple[str, ...]
     # The number by which Curator's LeaderLatch sorts this child, or 0.
     key: int
+
+
+def tag_of_identity(identity: str) -> str:
+    """Returns the first half of a mark, by which a predecessor recognizes an identity that it has read before."""
+    return hashlib.sha256(identity.encode()).hexdigest()[:16]
+
+
+def tag_of_name(name: str) -> str:
+    return name.removeprefix("_c_")[:16]
 
 
 def prefixes(recipe: str, naming: str | None, mark: str, session: int, children: list[Child]) -> list[str]:

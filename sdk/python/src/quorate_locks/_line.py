@@ -8,7 +8,7 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 from weakref import WeakSet, WeakValueDictionary
 
-from ._layout import Child, Record
+from ._layout import Child, Record, tag_of_identity, tag_of_name
 from ._loop import Signal
 
 _SEATS = 8
@@ -16,6 +16,8 @@ _SEATS = 8
 _REFILL_AT = 2
 # Idle lines beyond this number are forgotten, which costs their next contender one round trip.
 _IDLE_MAX = 1024
+# Forgetting an identity costs one read.
+_IDENTITIES_MAX = 256
 
 
 @dataclass
@@ -44,7 +46,6 @@ class Line:
         self.nested: set[str] = set()
         self.neighbours: dict[str, Neighbour] = {}
         self.handed_over_at = -math.inf
-        self.last_wait_s = math.inf
 
     def forget(self, name: str) -> None:
         """Makes the followers of a znode query the server, because it is gone or its owner no longer watches it."""
@@ -67,6 +68,21 @@ class Line:
             first, _ = self._standing.popitem(last=False)
             self.seated.add(first)
             first.set()
+
+
+class Identities:
+    """The identities of earlier successors, by the tag in their names."""
+
+    def __init__(self) -> None:
+        self._by_tag: OrderedDict[str, str] = OrderedDict()
+
+    def get(self, name: str) -> str | None:
+        return self._by_tag.get(tag_of_name(name))
+
+    def add(self, identity: str) -> None:
+        self._by_tag[tag_of_identity(identity)] = identity
+        if len(self._by_tag) > _IDENTITIES_MAX:
+            self._by_tag.popitem(last=False)
 
 
 class Lines:

@@ -33,14 +33,14 @@ class Place:
         self.token = 0
         self.record: Record | None = None
         # The next contender's name, and the source of its identity.
-        self._successor: tuple[str, Neighbour | Response] | None = None
+        self._successor: tuple[str, Neighbour | str | Response] | None = None
 
     @property
     def name(self) -> str:
         return self.names[0] if self.names else ""
 
     def create(self) -> Response:
-        target, mark = self._target, f"_c_{os.urandom(16).hex()}-"
+        target, mark = self._target, f"_c_{_layout.tag_of_identity(self._identity)}{os.urandom(8).hex()}-"
         self._sender = self._session.connected_id
         self.prefixes = _layout.prefixes(target.recipe, target.naming, mark, self._sender, self._line.queue)
         self._is_unsure, self.owner, self.token, self._successor = True, 0, 0, None
@@ -84,7 +84,8 @@ class Place:
         if self._target.recipe == _layout.LOCK:
             name = _layout.successor(self._line.queue, self.name)
             if name and not (self._successor and self._successor[0] == name):
-                self._successor = name, self._line.neighbours.get(name) or self._directory.read_child(name)
+                known = self._line.neighbours.get(name) or self._tenure.runtime.identities.get(name)
+                self._successor = name, known or self._directory.read_child(name)
         return self._successor is not None
 
     def granted(self, record: Record, token: int | None) -> Record:
@@ -163,9 +164,7 @@ class Place:
             return False
         (name, source), self._successor = self._successor, None
         try:
-            identity = source.identity if isinstance(source, Neighbour) else ((await source)[0] or b"").decode()
-            # go-zookeeper's contenders have names like ours, but no data.
-            if not identity or _layout.REQUEST.match(identity):
+            if not (identity := await self._identify(source)):
                 return False
             grant = record.granted(name, identity, self._session.timeout_s, None)
             grant = await self._directory.release(self.names, grant)
@@ -175,6 +174,17 @@ class Place:
             source.grant = grant
         self._line.handed_over_at = now()
         return True
+
+    async def _identify(self, source: Neighbour | str | Response) -> str:
+        """Returns an empty string if the successor must write its own grant."""
+        if not isinstance(source, Response):
+            return source.identity if isinstance(source, Neighbour) else source
+        identity = ((await source)[0] or b"").decode()
+        # go-zookeeper's contenders have names like ours, but no data.
+        if not identity or _layout.REQUEST.match(identity):
+            return ""
+        self._tenure.runtime.identities.add(identity)
+        return identity
 
     async def _has_released(self) -> bool:
         try:

@@ -16,7 +16,7 @@ from kazoo.client import KazooClient
 
 from ._connection import Connection, defect
 from ._errors import UnusableClient
-from ._line import Lines
+from ._line import Identities, Lines
 from ._loop import Loop, Signal, log, now, start_thread
 from ._requests import Requests
 from ._session import Session
@@ -44,7 +44,7 @@ class Runtime:
     def __init__(self, client: KazooClient) -> None:
         self.pid = os.getpid()
         self.connection, self.loop, self.lines = Connection(client), Loop(), Lines()
-        self.requests = Requests(self.connection, self.loop)
+        self.requests, self.identities = Requests(self.connection, self.loop), Identities()
         self.session = Session(client, self.connection, self._on_heartbeat)
         self.beaten = Signal(self.loop)
         # The acquisitions that have not left the queue, oldest first. Iterate over a copy.

@@ -35,15 +35,18 @@ final class Contender {
     private Place place;
     /** Reads that a watch has already sent, or null. */
     private Reads sent;
+    /** The create of the lock's znode that preceded the contender's, or null. */
+    private CompletableFuture<?> creation;
 
     /** The queue and the record, in one round trip. */
     private static final class Reads {
         final CompletableFuture<Reply<List<String>>> children;
+        /** Null if it was not read. */
         final CompletableFuture<Reply<byte[]>> record;
 
-        Reads(ZooKeeper handle, String path) {
+        Reads(ZooKeeper handle, String path, boolean readsRecord) {
             children = Requests.list(handle, path);
-            record = Requests.get(handle, path, null);
+            record = readsRecord ? Requests.get(handle, path, null) : null;
         }
     }
 
@@ -120,14 +123,14 @@ final class Contender {
                 return false;
             }
         }
-        Reads reads = sent != null ? sent : new Reads(handle, path);
+        Reads reads = sent != null ? sent : new Reads(handle, path, created == null || !isContended());
         sent = null;
-        wait.settle(reads.record);
+        wait.settle(reads.record != null ? reads.record : reads.children);
         if (created != null) {
             accept(handle, created);
         }
         Reply<List<String>> listed = wait.get(reads.children);
-        LockRecord seen = target.parse(wait.get(reads.record));
+        LockRecord seen = reads.record != null ? target.parse(wait.get(reads.record)) : null;
         place.record = seen;
         if (!place.isIntact(listed.value) || owner(handle) != handle.getSessionId()) {
             withdraw();
@@ -151,11 +154,17 @@ final class Contender {
             return false;
         }
         wait.isBlocked = false;
-        boolean isAlone = position + 1 == queue.size();
-        if (!isAlone) {
-            identifySuccessor(handle, queue.get(position + 1));
+        if (seen == null) {
+            place.record = wait.get(place.readRecord(handle, null));
         }
-        return take(handle, listed.stat, seen, isAlone && created != null);
+        identifySuccessor(handle, queue);
+        return take(handle, listed.stat, position + 1 == queue.size(), created != null);
+    }
+
+    /** Returns true if a new contender will probably have to wait, and so needs no record yet. */
+    private boolean isContended() {
+        boolean followsRelease = Clock.now() < session.contendedUntil.getOrDefault(target.key, Long.MIN_VALUE);
+        return directory.isChecked() && (followsRelease || session.queues.isContended(ticket));
     }
 
     /** Znodes that were found after a lost response may belong to an earlier session. */
@@ -168,9 +177,11 @@ final class Contender {
 
     /** Sends the create, or returns null if that must wait. A try on a taken lock writes nothing. */
     private CompletableFuture<List<OpResult>> join(ZooKeeper handle) throws Exception {
-        boolean isMissing = false;
+        // A short-lived path is expected to be missing, so only a try reads it first.
+        boolean isChecked = directory.isChecked();
+        boolean mustList = wait.limitNs == 0 || target.hasLatchKey || !isChecked && !target.options.deletesWhenIdle;
+        boolean isMissing = !mustList && !isChecked;
         try {
-            boolean mustList = wait.limitNs == 0 || target.hasLatchKey || !directory.isChecked();
             if (mustList && directory.isTaken(handle) && wait.limitNs != Wait.FOREVER) {
                 // This server may not have applied the last release yet.
                 wait.get(Requests.sync(handle));
@@ -188,13 +199,9 @@ final class Contender {
             return null;
         }
         Op[] creates = creates(handle.getSessionId());
-        CompletableFuture<?> creation = isMissing ? directory.create(handle) : null;
+        creation = isMissing ? directory.create(handle) : null;
         place.isUnsure = true;
-        CompletableFuture<List<OpResult>> created = Requests.multi(handle, creates);
-        if (isMissing) {
-            directory.awaitCreation(handle, path, creation);
-        }
-        return created;
+        return Requests.multi(handle, creates);
     }
 
     /** Returns the operations that create the contender and then any companion. */
@@ -219,6 +226,9 @@ final class Contender {
             place.owner = handle.getSessionId();
         } catch (NoNodeException | NoAuthException error) {
             place.isUnsure = false;
+            if (creation != null && error instanceof NoNodeException) {
+                directory.awaitCreation(handle, path, creation);
+            }
             throw error;
         }
     }
@@ -226,9 +236,11 @@ final class Contender {
     /**
      * Takes the lock as the first in the queue, by the layout's rules for a grant.
      *
-     * @param wasFree the list was sent with the create, and shows no other contender
+     * @param isAlone the list shows no other contender
+     * @param isNew the list was sent with the create
      */
-    private boolean take(ZooKeeper handle, Stat listed, LockRecord seen, boolean wasFree) throws Exception {
+    private boolean take(ZooKeeper handle, Stat listed, boolean isAlone, boolean isNew) throws Exception {
+        LockRecord seen = place.record;
         if (!session.confirm(handle.getSessionId())) {
             // If even steady heartbeats are too slow, keeping the place would block all other contenders.
             if (session.isSteady()) {
@@ -236,15 +248,28 @@ final class Contender {
             }
             return false;
         }
-        if (wasFree && listed.getMzxid() == seen.mzxid && seen.admits(listed.getPzxid())) {
+        if (isAlone && isNew && listed.getMzxid() == seen.mzxid && seen.admits(listed.getPzxid())) {
             // A multi returns no czxid. Every earlier holder had left by this zxid, and every later one joins after it.
             place.token = listed.getPzxid();
         } else {
             place.token = 0;
-            place.record = wait.get(place.recordGrant(handle, seen));
+            CompletableFuture<LockRecord> written = place.recordGrant(handle, seen);
+            if (isAlone && target.recipe.equals(Layout.LOCK) && !seen.holder().equals(place.name)) {
+                lookForSuccessor(handle);
+            }
+            place.record = wait.get(written);
             place.token = place.record.token();
         }
         return session.confirm(handle.getSessionId());
+    }
+
+    /** Shares the round trip of a grant's write. The previous holder has often queued again, and can be saved that write. */
+    private void lookForSuccessor(ZooKeeper handle) throws Exception {
+        try {
+            identifySuccessor(handle, Layout.queue(path, wait.get(Requests.list(handle, path)).value, target.recipe, true));
+        } catch (KeeperException | IncompatiblePath error) {
+            Tenure.LOG.trace("any successor will write its own grant", error);
+        }
     }
 
     /** Gives up the place, in order to queue again. */
@@ -277,7 +302,7 @@ final class Contender {
     private void watch(ZooKeeper handle, String node) throws Exception {
         // Reading from the event thread saves a thread switch in each handover.
         CompletableFuture<Void> changed = new CompletableFuture<>();
-        CompletableFuture<Reads> reads = changed.thenApply(none -> new Reads(handle, path));
+        CompletableFuture<Reads> reads = changed.thenApply(none -> new Reads(handle, path, true));
         reads.thenCompose(it -> it.record).whenComplete((read, error) -> wait.wake());
         // The client restores a watch after a reconnection, so only the end of the session matters.
         Watcher watcher = event -> {
@@ -309,8 +334,9 @@ final class Contender {
     }
 
     /** Prepares the grant that the release writes for the next contender. The work does not wait for this. */
-    private void identifySuccessor(ZooKeeper handle, Child next) {
-        if (!target.recipe.equals(Layout.LOCK) || !next.acceptsGrant()) {
+    private void identifySuccessor(ZooKeeper handle, List<Child> queue) {
+        Child next = Layout.behind(queue, place.name);
+        if (next == null || !target.recipe.equals(Layout.LOCK) || !next.acceptsGrant()) {
             return;
         }
         String known = session.identities.get(Layout.tagOfName(next.name));

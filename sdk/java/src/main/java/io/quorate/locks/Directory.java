@@ -58,8 +58,9 @@ final class Directory {
         return children.stream().anyMatch(child -> child.isKnown && !session.isLeaving(child.name));
     }
 
+    /** {@code record} may be null only if the path {@link #isChecked}. */
     List<Child> queue(ZooKeeper handle, List<String> names, LockRecord record) throws Exception {
-        List<Child> queue = Layout.queue(target.path, names, record);
+        List<Child> queue = Layout.queue(target.path, names, target.recipe, record == null || record.exists());
         refuseSemaphore(handle, names);
         for (Child child : queue) {
             if (target.naming.mayBeIgnoredBy(child) && session.shouldWarn(target.path)) {

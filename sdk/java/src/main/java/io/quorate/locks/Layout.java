@@ -160,6 +160,10 @@ final class Layout {
 
     /** Returns the numbered children in order, without companions. Throws if a child belongs to another recipe. */
     static List<Child> queue(String path, List<String> names, LockRecord record) throws IncompatiblePath {
+        return queue(path, names, record.recipe, record.exists());
+    }
+
+    static List<Child> queue(String path, List<String> names, String recipe, boolean hasRecord) throws IncompatiblePath {
         List<Child> queue = new ArrayList<>();
         for (String name : names) {
             if (name.equals("leases") || name.equals("lease_holder")) {
@@ -174,13 +178,23 @@ final class Layout {
             }
             Child child = new Child(name, name.length() - digits);
             // A misplaced Quorate contender withdraws when it finds the record, so it is only waited for.
-            if (child.recipe != null && !child.recipe.equals(record.recipe) && !(record.exists() && child.isMarked)) {
+            if (child.recipe != null && !child.recipe.equals(recipe) && !(hasRecord && child.isMarked)) {
                 throw incompatible(path, "is used by the recipe " + child.recipe + " (its child " + name + ")");
             }
             queue.add(child);
         }
         queue.sort(Comparator.<Child>comparingLong(child -> child.number).thenComparing(child -> child.name));
         return queue;
+    }
+
+    /** Returns the child directly behind {@code name}, or null. */
+    static Child behind(List<Child> queue, String name) {
+        for (int at = 1; at < queue.size(); at++) {
+            if (queue.get(at - 1).name.equals(name)) {
+                return queue.get(at);
+            }
+        }
+        return null;
     }
 
     /** Returns the reason to stop if {@code request} asks the holder to release, or else null. */

@@ -103,6 +103,9 @@ final class Release extends BackgroundTask {
     @Override
     void conclude(Throwable error) {
         if (error == null) {
+            if (place.successor != null) {
+                place.session.contendedUntil.put(place.target.key, Clock.now() + Monitor.BRIEF_NS);
+            }
             finish(isSplit ? "the holder's companion znode was deleted" : null);
         } else if (Requests.isTransient(error)) {
             scheduleIn(Session.RETRY_NS);

@@ -48,6 +48,8 @@ final class Session {
     final Set<String> leaving = ConcurrentHashMap.newKeySet();
     /** Paths that belong to their recipe, each with its nested locks that are named like a semaphore's holders. */
     final Map<String, Set<String>> checkedPaths = cache();
+    /** For each path, a time shortly after the last release that had a successor. */
+    final Map<String, Long> contendedUntil = cache();
     /** Other contenders' identities, by the tag in their names. */
     final Map<String, String> identities = cache();
 
