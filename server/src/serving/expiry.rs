@@ -130,7 +130,7 @@ pub(crate) async fn reap(server: Arc<Node>, stop: CancellationToken) {
 async fn reap_due(server: &Node) {
     let never_used_ms = server.config.container_never_used_ms;
     let never_used_ms = never_used_ms.map_or(0, |ms| i64::from(ms.get()));
-    let (mut left, mut first) = (per_pass(&server.config), None);
+    let (mut left, mut previous) = (per_pass(&server.config), Vec::new());
     while left > 0 && server.log.has_space() {
         let Leadership::Mine { .. } = server.consensus.leadership() else {
             return;
@@ -141,12 +141,13 @@ async fn reap_due(server: &Node) {
             .replica
             .inspect(|state| state.reapable(now_ms, never_used_ms, max));
         // If the clock has gone back, the last entry may have deleted nothing.
-        if paths.is_empty() || paths.first() == first.as_ref() {
+        if paths.is_empty() || paths == previous {
             return;
         }
         // Otherwise, a pass would never end while locks are in use, and would delete each as soon as it is idle.
         let is_last = paths.len() < max && paths.iter().map(String::len).sum::<usize>() < 1 << 20;
-        (left, first) = (left - paths.len(), paths.first().cloned());
+        left -= paths.len();
+        previous.clone_from(&paths);
         let action = Action::Reap {
             paths,
             never_used_ms,

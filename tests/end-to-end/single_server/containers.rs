@@ -1,5 +1,7 @@
 //! The rate at which empty containers, such as idle locks, are deleted.
 
+use std::thread;
+
 use quorate_protocol::Request;
 use quorate_protocol::multi::MultiOp;
 use quorate_tests::client::{Connection, PERSISTENT, create, create_record, delete_record, exists};
@@ -10,21 +12,24 @@ use crate::single_server::harness::Node;
 const CONTAINER: i32 = 4;
 const BATCH: i32 = 1_000;
 
-/// Starts a server, and leaves `count` containers below `/locks` that have had a child.
+/// Leaves a container that has had a child.
+fn use_once(path: &str) -> [MultiOp; 3] {
+    let child = format!("{path}/a");
+    [
+        MultiOp::CreateContainer(create_record(path, b"", CONTAINER)),
+        MultiOp::Create(create_record(&child, b"", PERSISTENT)),
+        MultiOp::Delete(delete_record(&child, -1)),
+    ]
+}
+
+/// Starts a server, and leaves the idle container `/busy`, and then `count` more below `/locks`.
 fn with_idle_containers(node: Node, count: i32) -> (Node, Connection) {
-    let node = node.with("znode.container.checkIntervalMs", "1000");
+    let node = node.with("znode.container.checkIntervalMs", "4000");
     let (node, mut client) = node.connected();
+    client.ask(&Request::Multi(use_once("/busy").into()));
     client.ask(&create("/locks", b"", PERSISTENT));
-    let used_once = |number| {
-        let (path, child) = (format!("/locks/{number}"), format!("/locks/{number}/a"));
-        [
-            MultiOp::CreateContainer(create_record(&path, b"", CONTAINER)),
-            MultiOp::Create(create_record(&child, b"", PERSISTENT)),
-            MultiOp::Delete(delete_record(&child, -1)),
-        ]
-    };
     for first in (0..count / BATCH).map(|batch| batch * BATCH) {
-        let ops = (first..first + BATCH).flat_map(used_once);
+        let ops = (first..first + BATCH).flat_map(|number| use_once(&format!("/locks/{number}")));
         client.ask(&Request::Multi(ops.collect()));
     }
     // A child's creation and its deletion each count once.
@@ -43,10 +48,17 @@ fn until_fewer(client: &mut Connection, limit: i32) -> i32 {
 }
 
 #[test]
-fn by_default_containers_are_deleted_as_fast_as_they_become_empty() {
-    // At ZooKeeper's default rate, these would take three minutes.
-    let (_node, mut client) = with_idle_containers(Node::new(), 30 * BATCH);
-    assert_eq!(until_fewer(&mut client, 1), 0);
+fn by_default_one_check_deletes_all_empty_containers_although_one_keeps_returning() {
+    // At ZooKeeper's default rate, or with one entry per check, these would take minutes.
+    let (node, mut client) = with_idle_containers(Node::new(), 30 * BATCH);
+    let mut busy = node.connect();
+    thread::scope(|scope| {
+        let waiting = scope.spawn(|| until_fewer(&mut client, 1));
+        while !waiting.is_finished() {
+            busy.ask(&Request::Multi(use_once("/busy").into()));
+        }
+        assert_eq!(waiting.join().unwrap(), 0);
+    });
 }
 
 #[test]
