@@ -274,7 +274,7 @@ fn a_follower_keeps_its_stream_to_a_leader_with_a_slow_disk_when_it_could_open_n
 }
 
 #[test]
-fn concurrent_syncs_wait_for_one_round_trip_to_each_server_on_their_path() {
+fn concurrent_syncs_wait_for_one_round_trip_at_the_leader_and_at_a_follower() {
     for round_trip_ms in [20, 200] {
         let latency_ms = (round_trip_ms / 2, round_trip_ms / 2);
         calm::with_ensemble(
@@ -282,7 +282,7 @@ fn concurrent_syncs_wait_for_one_round_trip_to_each_server_on_their_path() {
             latency_ms,
             calm::settings(3),
             async |ensemble, leader| {
-                for (server, round_trips) in [(leader, 1), (leader % 3 + 1, 2)] {
+                for server in [leader, leader % 3 + 1] {
                     let sessions =
                         join_all((0..20).map(|_| session_at(&ensemble.network, server))).await;
                     let syncs = (0..).zip(sessions).map(async |(number, mut raw)| {
@@ -294,7 +294,7 @@ fn concurrent_syncs_wait_for_one_round_trip_to_each_server_on_their_path() {
                         begun.elapsed()
                     });
                     let slowest = join_all(syncs).await.into_iter().max().unwrap();
-                    let bound = Duration::from_millis(round_trips * round_trip_ms);
+                    let bound = Duration::from_millis(round_trip_ms);
                     assert!(
                         (bound..=bound * 5 / 4).contains(&slowest),
                         "{slowest:?} for {bound:?}"
