@@ -69,6 +69,9 @@ pub(crate) struct Undo {
     /// Also delete what has been added since
     #[arg(long)]
     delete: bool,
+    /// Restore only the data of the znode at PATH, and leave its ACL and its descendants alone
+    #[arg(long, conflicts_with = "delete")]
+    data_only: bool,
     /// Accept a history from another ensemble, such as one from before a restore or a recovery
     #[arg(long)]
     other_ensemble: bool,
@@ -122,6 +125,9 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     own_memory::watch();
     let prefix = given.path.strip_prefix(ETCD_PREFIX);
     let top = match prefix {
+        Some(_) if given.data_only => {
+            bail!(Usage: "--data-only applies to a znode, not to a key prefix: omit it")
+        }
         Some(_) => given.path.clone(),
         None => path_of(&given.path)?,
     };
@@ -165,7 +171,8 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     }
     let plan = work.compare(&Progress::default()).await?;
     say(&format!(
-        "plan to restore {} on {target} to zxid {zxid}:",
+        "plan to restore {}{} on {target} to zxid {zxid}:",
+        if given.data_only { "the data of " } else { "" },
         escaped(&top)
     ));
     describe_moment(&sequel, prefix.is_none());

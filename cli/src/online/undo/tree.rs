@@ -78,6 +78,9 @@ impl Tree {
         let queue = parent_of(highest).filter(|_| is_numbered(highest));
         let ancestors: Vec<&str> = queue.into_iter().chain(missing).collect();
         let mut olds = olds(client, past, &ancestors, top);
+        if given.data_only {
+            olds.retain(|old| &*old.path == top || ancestors.contains(&&*old.path));
+        }
         if let Some(first) = olds.first_mut() {
             first.is_outer = queue == Some(&*first.path);
         }
@@ -89,6 +92,7 @@ impl Tree {
             terms: Terms {
                 overwrite: given.overwrite,
                 delete: given.delete,
+                data_only: given.data_only,
                 budget: given.budget,
                 rights,
                 bytes_max,
@@ -155,7 +159,9 @@ impl Tree {
         let ancestors = ancestors.map(|old| Walk::new(client, &old.path).depth(Some(0)));
         let olds: HashMap<&str, &Old> = self.olds.iter().map(|old| (&*old.path, old)).collect();
         let (mut znodes, mut acl) = (BTreeMap::new(), Arc::<[AclEntry]>::default());
-        for walk in ancestors.chain([Walk::new(client, &self.top)]) {
+        // The children show whether the znode is a held lock.
+        let depth = self.terms.data_only.then_some(1);
+        for walk in ancestors.chain([Walk::new(client, &self.top).depth(depth)]) {
             let walk = walk.without_system().unthrottled();
             let contents = Contents::new(client, walk).with_acls();
             let mut contents = match contents.within(WINDOW_BYTES).await {

@@ -69,6 +69,8 @@ pub(super) struct Live {
 pub(super) struct Terms {
     pub(super) overwrite: bool,
     pub(super) delete: bool,
+    /// The ACLs of existing znodes, and the znodes that the past does not have, are not compared.
+    pub(super) data_only: bool,
     pub(super) budget: Budget,
     pub(super) rights: Rights,
     /// The limit for one request.
@@ -242,7 +244,10 @@ pub(super) fn compare(
     let drafts = comparison.drafts(olds);
     let mut restores = comparison.with_numbers(drafts, progress);
     restores.sort_by_key(|it| it.growth().1 >= 0);
-    let deletes = comparison.added_since(olds);
+    let deletes = match terms.data_only {
+        true => Vec::new(),
+        false => comparison.added_since(olds),
+    };
     let steps = comparison.steps;
     let existing = restores
         .iter()
@@ -413,7 +418,8 @@ impl<'a> Comparison<'a> {
 
     fn existing(&mut self, old: &Old, now: &'a Current, is_in_use: bool) -> Draft<'a> {
         let (terms, carry) = (self.terms, self.carry(old));
-        let (new_data, new_acl) = (!now.has_old_data, !is_same_acl(&old.acl, &now.acl));
+        let new_data = !now.has_old_data;
+        let new_acl = !terms.data_only && !is_same_acl(&old.acl, &now.acl);
         let needs = |perms, name| {
             (!terms.rights.allow(&now.acl, perms))
                 .then(|| format!("changed since, and {}", denied(name)))
@@ -426,6 +432,7 @@ impl<'a> Comparison<'a> {
             Ok(_) => needs(Perms::WRITE, "write permission"),
         };
         let acl_conflict = match new_acl {
+            _ if terms.data_only => None,
             _ if terms.rights.may_be_masked(&now.acl) => Some(MASKED.to_owned()),
             false => None,
             true if !terms.overwrite => Some(format!("its ACL has {CHANGED}")),
@@ -506,6 +513,9 @@ impl<'a> Comparison<'a> {
         let mut wanted = restore.old.numbers;
         if !draft.is_restored {
             (wanted.version, wanted.acl_version) = (0, 0);
+        }
+        if terms.data_only && restore.live.is_some() {
+            wanted.acl_version = 0;
         }
         // A stat cannot show such a counter, so the acknowledged write is the only evidence.
         if wanted.counter > COUNTER_VISIBLE_MAX && was_written && terms.advances {
