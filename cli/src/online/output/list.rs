@@ -1,6 +1,6 @@
 //! Names or paths that are printed while more are read: one document in the end, however many they are.
 
-use super::{Format, Output, table, yaml};
+use super::{Format, Output, yaml};
 use crate::{Exit, Failure, OrFail as _, print};
 
 /// See the module.
@@ -55,6 +55,7 @@ impl<'a> List<'a> {
     }
 
     fn csv(&self, lines: &[String]) -> String {
-        table::csv_lines(&[self.heading], lines.iter().map(|line| vec![line.clone()]))
+        self.output
+            .csv(&[self.heading], lines.iter().map(|line| vec![line.clone()]))
     }
 }

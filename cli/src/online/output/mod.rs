@@ -96,9 +96,16 @@ impl Output {
                 }
                 Ok(())
             }),
-            Format::Csv => print::text(&table::csv(rows)),
+            Format::Csv => print::text(&self.csv(T::COLUMNS, rows.iter().map(Row::cells))),
             Format::Json | Format::Yaml => self.value(&rows),
         }
+    }
+
+    /// Renders CSV, whose cells are [escaped on a terminal](Output::plain).
+    fn csv(&self, columns: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+        let plain = |cell: String| self.plain(&cell).into_owned();
+        let rows = rows.map(|row| row.into_iter().map(plain).collect());
+        table::csv_lines(columns, rows)
     }
 
     /// Renders the table that [`Output::rows`] prints in table format. The result is empty if there are no rows.
@@ -140,7 +147,12 @@ impl Output {
                 }
                 Ok(())
             }),
-            Format::Csv => print::text(&table::csv_of(&["property", "value"], properties)),
+            Format::Csv => {
+                let rows = properties
+                    .into_iter()
+                    .map(|(name, value)| vec![name, value]);
+                print::text(&self.csv(&["property", "value"], rows))
+            }
             _ => {
                 let width = properties.iter().map(|(name, _)| name.len()).max();
                 let width = width.unwrap_or(0);

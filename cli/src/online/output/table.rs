@@ -70,14 +70,6 @@ pub(super) fn render<T: Row>(rows: &[T], color: bool) -> String {
     text
 }
 
-pub(super) fn csv<T: Row>(rows: &[T]) -> String {
-    csv_lines(T::COLUMNS, rows.iter().map(Row::cells))
-}
-
-pub(super) fn csv_of(columns: &[&str], rows: Vec<(String, String)>) -> String {
-    csv_lines(columns, rows.into_iter().map(|(a, b)| vec![a, b]))
-}
-
 pub(super) fn csv_lines(columns: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut text = columns.join(",").to_lowercase();
     text.push_str("\r\n");
