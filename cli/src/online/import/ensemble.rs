@@ -9,6 +9,7 @@ use quorate_server::config::encoding;
 use quorate_state::ZnodeKind;
 use tokio::sync::mpsc;
 
+use super::read_only::{ReadOnlyParents, forbids_children};
 use super::{Import, ImportError, missing_upto};
 use crate::online::counters::{Budget, Counters};
 use crate::online::writes::{Writes, Written};
@@ -34,12 +35,13 @@ pub(super) fn import(
         let client = connect(cli, given).await?;
         let mut writes = Writes::new(&client, given.overwrite);
         let mut left_out = LeftOut::default();
+        let mut parents = ReadOnlyParents::default();
         let written = tokio::select! {
             biased;
             exit = cli.ending.told() => Err(Failure::new(exit, "interrupted").into()),
-            written = write(&client, lines, (given.path.as_ref(), given.budget), &mut writes, &mut left_out) => written,
+            written = write(&client, lines, (given.path.as_ref(), given.budget), (&mut writes, &mut parents), &mut left_out) => written,
         };
-        match written {
+        match finish(&client, parents, written).await {
             Ok(()) => print(&writes.written, &left_out),
             Err(ImportError::Failed(mut failure)) if writes.written.changed() > 0 => {
                 failure.message += &format!(
@@ -65,21 +67,43 @@ pub(crate) async fn import_text(
         .or_fail(Exit::Usage)?;
     let lines = Reader::new(std::io::Cursor::new(text)).or_fail(Exit::Usage)?;
     let mut writes = Writes::new(client, overwrites);
-    let mut failure = match write(
+    let mut parents = ReadOnlyParents::default();
+    let written = write(
         client,
         lines,
         (target, Budget::DEFAULT),
-        &mut writes,
+        (&mut writes, &mut parents),
         &mut LeftOut::default(),
     )
-    .await
-    {
+    .await;
+    let mut failure = match finish(client, parents, written).await {
         Ok(()) => return Ok(writes.written),
         Err(ImportError::Line(error)) => Failure::new(Exit::Usage, error),
         Err(ImportError::Failed(failure)) => failure,
     };
     failure.message += ". Earlier lines may have been written; it is safe to repeat the import";
     Err(failure)
+}
+
+/// Removes the importer's ACL entries, however the writes have ended.
+async fn finish(
+    client: &Client,
+    parents: ReadOnlyParents,
+    written: Result<(), ImportError>,
+) -> Result<(), ImportError> {
+    let Err(error) = parents.finish(client).await else {
+        return written;
+    };
+    let left = format!(
+        "{error}: read-only parents may keep an ACL entry for this client: remove it with 'quorate acl'"
+    );
+    match written {
+        Ok(()) => Err(Failure::new(Exit::Other, left).into()),
+        Err(ImportError::Line(first)) => Err(failure!(Usage: "{first}; {left}").into()),
+        Err(ImportError::Failed(first)) => {
+            Err(Failure::new(first.exit, format!("{}; {left}", first.message)).into())
+        }
+    }
 }
 
 async fn connect(cli: &Cli, given: &Import) -> Result<Client, Failure> {
@@ -129,7 +153,7 @@ async fn write(
     client: &Client,
     lines: Reader<impl BufRead + Send + 'static>,
     (target, budget): (Option<&String>, Budget),
-    writes: &mut Writes,
+    (writes, parents): (&mut Writes, &mut ReadOnlyParents),
     left_out: &mut LeftOut,
 ) -> Result<(), ImportError> {
     let top = lines.header().path.clone();
@@ -139,7 +163,11 @@ async fn write(
     let mut lines = read_ahead(lines);
     let mut is_first = true;
     let mut counters = Counters::new(budget);
-    while let Some(line) = lines.recv().await {
+    let mut peeked = None;
+    while let Some(line) = match peeked.take() {
+        None => lines.recv().await,
+        line => line,
+    } {
         let (number, line) = line?;
         if std::mem::take(&mut is_first) {
             let upto = missing_upto(&target, line.path == top);
@@ -175,7 +203,16 @@ async fn write(
             .collect();
         progress.show(|| format!("{} znodes written", writes.written.changed()));
         counters.note(&path, line.children_created);
-        let added = writes.add(path, data.into(), acl, kind).await;
+        if forbids_children(&acl) {
+            peeked = lines.recv().await;
+        }
+        let added = match &peeked {
+            Some(Ok((_, next))) if relative(&line.path, &next.path).is_some() => {
+                let znode = (path, data.into());
+                parents.add((client, writes), znode, acl, kind).await
+            }
+            _ => writes.add(path, data.into(), acl, kind).await,
+        };
         added.map_err(|error| refused(&error))?;
     }
     writes.settle().await.map_err(|error| refused(&error))?;

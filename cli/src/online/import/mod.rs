@@ -3,6 +3,7 @@
 
 mod directory;
 mod ensemble;
+mod read_only;
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
