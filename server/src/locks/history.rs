@@ -147,7 +147,18 @@ pub struct Tenure {
     pub(super) readers: Readers,
 }
 
+/// How the reason of a holder that has missed its renew deadline begins. Its cause is [`Cause::SteppedDown`].
+pub(super) const NOT_RENEWED: &str = "the holder gave up a lease that it could not renew in time";
+
 impl Tenure {
+    /// Returns true if the cause [is a failure](Cause::is_failure), or if the holder missed its renew deadline.
+    pub fn has_failed(&self) -> bool {
+        match (self.cause, &self.reason) {
+            (Some(Cause::SteppedDown), Some(reason)) => reason.starts_with(NOT_RENEWED),
+            (cause, _) => cause.is_some_and(Cause::is_failure),
+        }
+    }
+
     /// Explains in a phrase why the tenure ended. `time` formats milliseconds since 1970.
     pub fn explanation(&self, time: impl Fn(i64) -> String) -> String {
         let part = |before: &str, text: Option<&str>| {
@@ -185,7 +196,11 @@ impl Tenure {
                 )
             }
             Cause::SessionEnded => format!("session ended by an administrator{}", part(": ", by)),
-            Cause::Deleted => format!("deleted by {}", by.unwrap_or("another client")),
+            Cause::Deleted => format!(
+                "deleted by {}{}",
+                by.unwrap_or("another client"),
+                part(" after a request to release: ", reason)
+            ),
             Cause::LeaseExpired => "lease expired".to_owned(),
             Cause::LeaseRevoked => format!("lease revoked{}", part(" by ", by)),
             Cause::TakenOver => format!("taken over{}", part(" by ", by)),

@@ -18,7 +18,7 @@ use quorate_protocol::SessionId;
 use quorate_state::State;
 
 use self::contention::Directories;
-use super::history::{Cause, History, Tenure, merged};
+use super::history::{Cause, History, NOT_RENEWED, Tenure, merged};
 use super::keys::ETCD_PREFIX;
 use super::layout::{self, Contender, Lock, REQUESTS, Record, Standing};
 use super::names::{self, Access, Family, Kind};
@@ -498,7 +498,11 @@ impl Tracker {
             Actor::Client { session, .. } if session.get() == tracked.contender.session => {
                 tracked.explain_release(queue.record.as_deref(), &mut tenure)
             }
-            Actor::Client { .. } => (Cause::Deleted, step.actor.name()),
+            Actor::Client { .. } => {
+                let reason = tracked.request.as_ref().map(|(reason, _)| reason.clone());
+                tenure.reason = reason.filter(|it| !it.is_empty());
+                (Cause::Deleted, step.actor.name())
+            }
             Actor::SessionClose => match tracked.cause_in(queue.record.as_deref()) {
                 Some("killed") => (Cause::Killed, None),
                 _ => (Cause::SessionClosed, None),
@@ -657,8 +661,7 @@ impl Tracked {
     ) -> (Cause, Option<String>) {
         let record = record.filter(|record| record.node == self.contender.name());
         if record.is_some_and(|record| !record.released) {
-            tenure.reason =
-                Some("the holder gave up a lease that it could not renew in time".to_owned());
+            tenure.reason = Some(NOT_RENEWED.to_owned());
             return (Cause::SteppedDown, None);
         }
         let code = self.cause_in(record).unwrap_or("released");
@@ -668,6 +671,10 @@ impl Tracked {
         }
         if code != "released" {
             tenure.reason = record.and_then(|record| record.reason.as_deref().map(shortened));
+        }
+        if code == "unconfirmed" {
+            let detail = tenure.reason.take().map(|it| format!(" ({it})"));
+            tenure.reason = Some(NOT_RENEWED.to_owned() + &detail.unwrap_or_default());
         }
         let cause = match code {
             "released" | "no_progress" | "outranked" | "failed" | "panicked" | "killed"

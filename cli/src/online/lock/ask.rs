@@ -128,6 +128,10 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
         cli.confirm(&format!(
             "Forcibly revoke {path} from {who}? Its process may keep running alongside the next holder."
         ))?;
+        if !given.reason.is_empty() {
+            // Only for the holder's log and the history: the lock is broken whether or not the request arrives.
+            let _asked = revoke_holder(client, &holder.path, &given.reason).await;
+        }
         delete_holder(client, &holder.path).await?;
         cli.output
             .done(&holder.identity, &format!("{who} has lost {path}"))?;
