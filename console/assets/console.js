@@ -1,4 +1,5 @@
-// Keeps the view up to date, sorts tables, expands the tree, and remembers the theme. All else works without this.
+// Keeps the view up to date, sorts tables, expands the tree, copies text, and remembers drafts and the theme.
+// All else works without this.
 "use strict";
 
 // A server that is there says something each second, unless a view waits for others.
@@ -98,9 +99,91 @@ document.addEventListener("paste", (event) => {
   if (event.target.dataset?.bytesMax && !fits(event.target, event.clipboardData.getData("text").length)) event.preventDefault();
 });
 
+document.addEventListener("click", async ({ target }) => {
+  const text = target.dataset?.copy;
+  if (text === undefined) return;
+  if (navigator.clipboard) {
+    await navigator.clipboard.writeText(text);
+  } else {
+    // Without HTTPS, browsers offer only the older interface.
+    const fill = (event) => {
+      event.clipboardData.setData("text/plain", text);
+      event.preventDefault();
+    };
+    document.addEventListener("copy", fill, { once: true });
+    if (!document.execCommand("copy")) return;
+  }
+  target.classList.add("copied");
+  setTimeout(() => target.classList.remove("copied"), 1000);
+});
+
+// A form that was sent is kept in this tab until another page than a form is shown, so that it outlasts a login or a restart.
+const DRAFT = "quorate-draft";
+const DRAFTED = ["name", "data", "hex", "acl", "lines", "target", "reason", "version", "created"];
+const queryOf = (url) => new URL(url, location).searchParams.toString();
+
+document.addEventListener("submit", ({ target: form }) => {
+  if (!form.matches(".stack[action^=act]")) return;
+  const values = [...new FormData(form)].filter(([name]) => DRAFTED.includes(name));
+  try {
+    sessionStorage.setItem(DRAFT, JSON.stringify({ query: queryOf(form.action), values: Object.fromEntries(values) }));
+  } catch {
+    // It is too large to keep.
+    sessionStorage.removeItem(DRAFT);
+  }
+});
+
+function restoreDraft() {
+  const page = location.pathname.split("/").pop();
+  if (page === "login") return;
+  const { query, values } = JSON.parse(sessionStorage.getItem(DRAFT)) ?? {};
+  if (page !== "act" || query !== queryOf(location)) return sessionStorage.removeItem(DRAFT);
+  for (const field of document.querySelectorAll("main form [name]")) {
+    if (field.name === "hex") field.checked = "hex" in values;
+    else if (field.name in values) field.value = values[field.name];
+  }
+  const text = values.data ?? values.acl ?? values.lines;
+  if (text && !document.querySelector("textarea")) {
+    const label = Object.assign(document.createElement("label"), { textContent: "Your text, which was not saved" });
+    label.append(Object.assign(document.createElement("textarea"), { value: text, rows: 14, readOnly: true }));
+    document.querySelector("main").append(label);
+  }
+}
+
+// The blocks of a view in their order, and what identifies each: its type and where its links and buttons lead.
+const blocksOf = (root) => [...root.querySelectorAll("h2, p, li, tr")];
+const identityOf = (block) =>
+  block && block.tagName + [...block.querySelectorAll("a, .copy")].map((it) => it.getAttribute("href") ?? it.dataset.copy).join();
+
+// Returns true if an update would clear the selection, or put another row under the pointer. A new alert never waits.
+function disturbs(view, fresh, pointed) {
+  const alerts = (root) => root.querySelectorAll("[role=alert]").length;
+  if (alerts(fresh) > alerts(view)) return false;
+  const selection = getSelection();
+  if (!selection.isCollapsed && selection.containsNode(view, true)) return true;
+  const [old, next] = [blocksOf(view), blocksOf(fresh)];
+  const upToRow = old.slice(0, old.indexOf(pointed?.closest("tbody tr")) + 1);
+  return upToRow.some((block, at) => identityOf(block) !== identityOf(next[at]));
+}
+
 function follow(view) {
-  const [notice, pause] = ["notice", "pause"].map((id) => document.getElementById(id));
+  const [notice, pause, held] = ["notice", "pause", "held"].map((id) => document.getElementById(id));
   let [source, silence, heard] = [null, null, new Date()];
+  // The update that is not shown yet, and the pointer's position once it has moved on this page.
+  let [waiting, pointer] = [null, null];
+
+  function update() {
+    if (waiting && !disturbs(view, waiting, pointer && document.elementFromPoint(...pointer))) {
+      patch(view, waiting);
+      waiting = null;
+    }
+    held.hidden = !waiting;
+  }
+
+  document.addEventListener("pointermove", (event) => {
+    pointer = event.pointerType === "touch" ? null : [event.clientX, event.clientY];
+  });
+  root.addEventListener("pointerleave", () => (pointer = null));
 
   function say(text) {
     notice.textContent = text;
@@ -136,11 +219,13 @@ function follow(view) {
       heard = new Date();
       expect(SILENCE_MS, lost);
       if (markup === null) return location.reload();
-      if (markup === true) return;
-      const fresh = document.createElement("template");
-      fresh.innerHTML = markup;
-      sortTables(fresh.content);
-      patch(view, fresh.content);
+      if (markup !== true) {
+        const fresh = document.createElement("template");
+        fresh.innerHTML = markup;
+        waiting = fresh.content;
+      }
+      if (waiting) sortTables(waiting);
+      update();
     };
   }
 
@@ -155,6 +240,7 @@ function follow(view) {
 document.addEventListener("DOMContentLoaded", () => {
   for (const control of document.querySelectorAll("button[hidden], label[hidden], details[hidden]")) control.hidden = false;
   sortTables(document);
+  restoreDraft();
   document.getElementById("theme").onclick = switchTheme;
 
   // What was done is said once.

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 
-use quorate_client::Reason;
+use quorate_client::{Reason, Zxid};
 use quorate_protocol::ZnodePath;
 use quorate_recipes::{delete_holder, revoke_holder};
 use quorate_server::admin::access::is_same;
@@ -16,10 +16,10 @@ use quorate_server::locks::Contender;
 
 use crate::failure::{Failure, OrFail as _, Status};
 use crate::logins::Login;
-use crate::page::{self, Shown, below, count, foreign, link, lock_link, who};
+use crate::page::{self, Shown, count, foreign, link, lock_link, who};
 use crate::views::{locks, sessions, tree};
 use crate::visit::Visit;
-use crate::{data, login};
+use crate::{data, edits, login};
 
 /// The largest file that the import form reads. Encoded as a form, it may be three times as large.
 const IMPORT_BYTES_MAX: usize = 5 << 20;
@@ -100,6 +100,8 @@ async fn form(visit: &Visit, login: &Login, failure: Option<Failure>) -> Respons
                 (fields)
                 p.actions { button.primary { (title) } a.button href=(back(visit, name, visit.text("path"), "")) { "Cancel" } }
             }
+        } @else if let Some(typed) = ["data", "acl", "lines"].into_iter().find_map(|name| visit.value(name)) {
+            div.stack { label { "Your text, which was not saved" textarea rows="14" readonly { "\n" (typed) } } }
         }
     };
     (
@@ -122,6 +124,15 @@ fn back(visit: &Visit, name: &str, path: &str, done: &str) -> String {
 
 fn check(visit: &Visit, name: &str, text: &str) -> Markup {
     html! { label.check { input type="checkbox" name=(name) checked[visit.value(name).is_some()]; (text) } }
+}
+
+/// Identifies the znode that a form is about. After a failure, that is still the one that the form first showed.
+fn created_field(visit: &Visit, czxid: Zxid) -> Markup {
+    html! { input type="hidden" name="created" value=(created(visit).unwrap_or(czxid).0); }
+}
+
+fn created(visit: &Visit) -> Option<Zxid> {
+    visit.text("created").parse().ok().map(Zxid)
 }
 
 fn data_fields(visit: &Visit, text: &str, is_hex: bool) -> Markup {
@@ -246,7 +257,7 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
                         a href=(link("act", &[("do", "end_session"), ("session", &format!("{:#x}", holder.session))])) { "end its session" } "."
                     }
                 }
-                label { "Reason (shown in the holder's log)" input name="reason" value=(visit.text("reason")); }
+                label { "Reason (shown in the holder's log and the history)" input name="reason" value=(visit.text("reason")); }
                 (check(visit, "force", "Force: the holder's process may keep running alongside the next holder"))
             }
         }
@@ -273,6 +284,7 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
                 h1 { "Edit " (named) }
                 p { "The data is saved only if the znode is still at version " (version) "." }
                 input type="hidden" name="version" value=(version);
+                (created_field(visit, stat.czxid))
                 (data_fields(visit, &text, is_hex))
             }
         }
@@ -290,6 +302,7 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
             html! {
                 h1 { "ACL of " (named) }
                 input type="hidden" name="version" value=(version);
+                (created_field(visit, stat.czxid))
                 label { "Entries, one per line" textarea name="acl" rows="8" spellcheck="false" required { "\n" (text) } }
                 p.none {
                     "An entry is SCHEME:ID:PERMISSIONS, such as " code { "world:anyone:r" } " or " code { "ip:10.0.0.0/8:cdrwa" }
@@ -300,9 +313,12 @@ async fn fields(visit: &Visit, name: &str) -> Shown {
         }
         "delete" => {
             let znodes = doomed(visit).await?;
+            let stat = visit.server()?.replica.inspect(|state| state.stat(path));
             html! {
                 h1 { "Delete " (named) "?" }
-                p { @if znodes == 1 { "It has no children." } @else { "Including its descendants, this deletes " b { (count(znodes)) " znodes" } "." } " This cannot be undone." }
+                p { @if znodes == 1 { "It has no children." } @else { "Including its descendants, this deletes " b { (count(znodes)) " znodes" } "." } " Changes will show a command that undoes it while the \
+                    server keeps that history. Ephemeral znodes cannot be restored." }
+                @if let Some(stat) = stat { (created_field(visit, stat.czxid)) }
                 (owners(visit, path)?)
                 @if may_have_held_locks(visit, path)? { (check(visit, "break_locks", "Also delete locks that are held")) }
                 input type="hidden" name="znodes" value=(znodes);
@@ -328,9 +344,12 @@ pub(crate) async fn act(mut visit: Visit, login: Login, request: Request) -> Res
         .await;
     };
     visit.add_values(&sent);
-    if visit.is_from_another_site
-        || !is_same(login.token.as_bytes(), visit.text("token").as_bytes())
-    {
+    let has_token = is_same(login.token.as_bytes(), visit.text("token").as_bytes());
+    if !has_token && !visit.is_from_another_site && done(visit.text("do")).is_some() {
+        let earlier = failure!(Denied: "The form came from an earlier login, so nothing was changed: check it, and send it again");
+        return form(&visit, &login, Some(earlier)).await;
+    }
+    if visit.is_from_another_site || !has_token {
         return (
             StatusCode::FORBIDDEN,
             "The form came from another site or an earlier login: reload the page.",
@@ -373,7 +392,14 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
             return done.map(|()| String::new()).or_fail(Status::Conflict);
         }
         "step_down" | "revoke" => match (holder(visit).await?, visit.value("force")) {
-            ((holder, _), Some(_)) => delete_holder(visit.client().await?, &holder.path).await?,
+            ((holder, _), Some(_)) => {
+                let (client, reason) = (visit.client().await?, visit.text("reason"));
+                if !reason.is_empty() {
+                    // Only for the holder's log and the history: the lock is broken whether or not the request arrives.
+                    let _asked = revoke_holder(client, &holder.path, reason).await;
+                }
+                delete_holder(client, &holder.path).await?;
+            }
             ((holder, true), None) => {
                 let asked =
                     revoke_holder(visit.client().await?, &holder.path, visit.text("reason"));
@@ -383,31 +409,12 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
         },
         "create" => {
             let data = data()?;
-            let child = below(path, visit.text("name").trim_matches('/'));
-            if let Some((parent, _)) = child
-                .rsplit_once('/')
-                .filter(|(parent, _)| parent.len() > path.len())
-            {
-                visit.client().await?.ensure_path(parent).await?;
-            }
-            visit.client().await?.create(&child, data).await?;
-            return Ok(child);
+            return edits::create(visit.client().await?, path, visit.text("name"), &data).await;
         }
         "edit" => {
             let version = visit.text("version").parse().or_fail(Status::Usage)?;
-            match visit
-                .client()
-                .await?
-                .set(path, data()?)
-                .if_version(version)
-                .await
-            {
-                Err(error) if error.is(Reason::BadVersion) => {
-                    bail!(Conflict: "Another client changed this znode, so nothing was saved. Copy your text, cancel, \
-                        and edit again");
-                }
-                set => set?,
-            };
+            let (data, seen) = (data()?, (created(visit), version));
+            edits::save(visit.client().await?, (path, &data), seen).await?;
         }
         "acl" => {
             let lines = visit
@@ -423,6 +430,7 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 bail!(Usage: "The ACL is empty: use world:anyone:cdrwa for unrestricted access");
             }
             let version = visit.text("version").parse().or_fail(Status::Usage)?;
+            edits::check_same(visit.client().await?, path, created(visit)).await?;
             match visit
                 .client()
                 .await?
@@ -438,6 +446,7 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
         }
         "delete" => {
             let before = doomed(visit).await?;
+            edits::check_same(visit.client().await?, path, created(visit)).await?;
             if before > visit.text("znodes").parse().unwrap_or(0) {
                 bail!(Conflict: "Znodes were added after they were counted, so nothing was deleted");
             }
@@ -463,7 +472,7 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 .to_owned());
         }
         "import" => {
-            let target = Some(visit.text("target").trim().to_owned()).filter(|it| !it.is_empty());
+            let target = Some(visit.text("target").to_owned()).filter(|it| !it.trim().is_empty());
             if let Some(Err(error)) = target.as_deref().map(ZnodePath::check) {
                 bail!(Usage: "Invalid path: {error}");
             }

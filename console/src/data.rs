@@ -16,7 +16,7 @@ const HEX_BYTES_MAX: usize = 8 << 10;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// Decompresses a little more of gzip data than is shown.
-fn gunzipped(data: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn gunzipped(data: &[u8]) -> Option<Vec<u8>> {
     let mut plain = Vec::new();
     let decoder = data
         .starts_with(&GZIP_MAGIC)

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use futures_util::future::BoxFuture;
 use quorate_client::{AclEntry, Client, Zxid};
+use quorate_server::health::diagnosis::Diagnosis;
 use quorate_state::StateView;
 
 use crate::failure::Failure;
@@ -36,6 +37,9 @@ pub trait Host: Send + Sync + 'static {
         out: &mut dyn Write,
     ) -> io::Result<()>;
 
+    /// Assesses an ensemble as `quorate health` does. `voters` has each one's ID, and whether it responds.
+    fn tolerance(&self, diagnosis: &Diagnosis, voters: &[(u64, bool)], serves: bool) -> Tolerance;
+
     /// Formats an entry for [`Host::parse_acl`].
     fn acl_text(&self, entry: &AclEntry) -> String;
 
@@ -45,6 +49,17 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// An entry is invalid.
     fn parse_acl(&self, entries: &[String]) -> Result<Vec<AclEntry>, Failure>;
+}
+
+/// Which further failures an ensemble survives.
+#[derive(Debug)]
+pub struct Tolerance {
+    /// How many voters are up, and how many more may fail.
+    pub summary: String,
+    /// Why it survives none, if it should.
+    pub problem: Option<String>,
+    /// What to do about voters that are not up.
+    pub advice: Option<&'static str>,
 }
 
 /// A named ensemble.

@@ -11,7 +11,9 @@
 mod failure;
 
 mod actions;
+mod activity;
 mod data;
+mod edits;
 mod export;
 mod host;
 mod login;
@@ -43,14 +45,16 @@ use quorate_server::admin::handle::AdminHandle;
 use quorate_server::config::Config;
 use tokio::sync::Semaphore;
 
+use self::activity::Activity;
 pub use self::failure::{Failure, Status};
-pub use self::host::{Context, Glance, Host, Member};
+pub use self::host::{Context, Glance, Host, Member, Tolerance};
 pub use self::login::login_link;
 use self::logins::Logins;
 use self::page::Shown;
 use self::routes::{FILES, ROUTES, VIEWS, View};
 use self::state::Console;
 pub use self::views::changes::FILLER;
+use self::views::ensemble::has_quorum;
 use self::visit::Visit;
 
 /// Pages that are kept up to date; further ones stand still, and say so.
@@ -84,6 +88,7 @@ pub fn pages(handle: AdminHandle, config: &Config, host: impl Host) -> Router {
         cookie: format!("quorate-{}-{port}", config.server_id),
         logins: Logins::default(),
         past: Mutex::default(),
+        activity: Activity::default(),
         streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         views: Semaphore::new(VIEWS_MAX),
     });
@@ -182,26 +187,45 @@ impl View {
         });
         let shown = tokio::time::timeout(VIEW_TIME_MAX, shown).await;
         let late = |_| Err(failure!(Unavailable: "This view timed out: try again"));
-        (shown.unwrap_or_else(late), busy)
+        let shown = shown.unwrap_or_else(late);
+        let is_current = self.section.is_empty() || visit.server().is_ok_and(|it| has_quorum(&it));
+        if is_current || matches!(self.section, "live" | "ensembles") {
+            return (shown, busy);
+        }
+        let marked = |body| {
+            html! {
+                p.trouble role="alert" {
+                    "Stale: this server has no quorum, so this is the last state that it knows, and locks may have other holders. See "
+                    a href="./" { "Ensemble" } "."
+                }
+                div.stale { (body) }
+            }
+        };
+        (shown.map(marked), busy)
     }
 }
 
 /// An event has the view as a string of JSON, or null where the visitor's login has ended.
 fn follow(view: &'static View, visit: Visit) -> Response {
-    let Ok(place) = Arc::clone(&visit.console.streams).try_acquire_owned() else {
+    let place = Arc::clone(&visit.console.streams).try_acquire_owned();
+    let (Ok(place), Ok(_)) = (place, visit.server()) else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
     let begun = Some((visit, place, Instant::now() + PAUSE_MIN, String::new()));
     let events = stream::unfold(begun, move |following| async move {
         let (visit, place, mut due, mut last) = following?;
         tokio::time::sleep(PAUSE_MIN).await;
-        if visit.has_lost_its_login() {
+        let has_lost_its_login = visit.has_lost_its_login();
+        // A server that is stopping accepts no login. The page keeps its view, and retries.
+        visit.server().ok()?;
+        if has_lost_its_login {
             return Some((Ok::<_, Infallible>("data: null\n\n".to_owned()), None));
         }
         // Also where nothing is new: a page knows by it that its server is there, and the server that its page is.
         let mut event = "data: true\n\n".to_owned();
         if Instant::now() >= due {
             let (shown, busy) = view.make(&visit).await;
+            visit.server().ok()?;
             due = Instant::now() + busy * PAUSE_FACTOR;
             let now = shown
                 .unwrap_or_else(|failure| page::trouble(&failure))

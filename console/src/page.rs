@@ -95,6 +95,7 @@ pub(crate) fn whole(
                 }
                 main #main {
                     p #notice .trouble role="status" hidden {}
+                    p #held role="status" hidden { "Updates wait until you move the pointer off the table and clear the selection." }
                     @if visit.cookie.is_some() && visit.login.is_none() {
                         p.trouble { "Your login has expired. " a.login href="login" { "Log in again" } }
                     }
@@ -135,6 +136,11 @@ pub(crate) fn foreign(text: &str) -> Markup {
     html! { bdi { (escaped(&shown)) @if shown.len() < text.len() { "…" } } }
 }
 
+/// A button that copies `text` exactly. The style sheet labels it, so that it is no part of a selection.
+pub(crate) fn copy(text: &str) -> Markup {
+    html! { @if text.len() <= LINK_BYTES_MAX { button.copy type="button" aria-label="Copy" data-copy=(text) {} } }
+}
+
 pub(crate) fn znode_link(path: &str, text: &str) -> Markup {
     html! { a.path href=(link("tree", &[("path", path)])) { (foreign(text)) } }
 }
@@ -152,7 +158,7 @@ pub(crate) fn to_login(view: &str, values: &[(&str, &str)]) -> Response {
 pub(crate) fn who(contender: &Contender) -> String {
     match (contender.identity.trim(), SessionId::new(contender.session)) {
         ("", Some(session)) => session.to_string(),
-        (identity, _) => identity.to_owned(),
+        _ => contender.identity.clone(),
     }
 }
 

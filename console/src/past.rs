@@ -1,6 +1,6 @@
 //! The last hour of this server, kept whether somebody looks or not.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate_client::Zxid;
@@ -19,6 +19,8 @@ pub(crate) struct Past {
     pub(crate) samples: VecDeque<(i64, Sample)>,
     /// Elections and changes of the members.
     pub(crate) events: VecDeque<(i64, String)>,
+    /// When each other voter last responded to this server.
+    pub(crate) heard: BTreeMap<u64, i64>,
     zxids: VecDeque<(i64, Zxid)>,
     /// What the last events have said.
     leader: String,
@@ -68,8 +70,17 @@ impl Past {
             }
             Leadership::Unknown => "No leader".to_owned(),
         };
-        let listed = server.membership.listed().into_iter();
+        let listed = server.membership.listed();
+        if listed.len() > 1 {
+            let own = u64::from(server.config.server_id);
+            let own = server.health.diagnosis().members.remove(&own);
+            let responding = own.into_iter().flat_map(|it| it.round_trips_us.into_keys());
+            self.heard.extend(responding.map(|id| (id, now_ms)));
+        }
+        self.heard
+            .retain(|id, _| listed.iter().any(|it| it.server == *id));
         let listed: Vec<_> = listed
+            .iter()
             .map(|it| {
                 format!(
                     "{}{}",

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use quorate_server::admin::handle::AdminHandle;
 use tokio::sync::Semaphore;
 
+use crate::activity::Activity;
 use crate::host::Host;
 use crate::logins::Logins;
 use crate::past::{LOOK, Past};
@@ -17,6 +18,7 @@ pub(crate) struct Console {
     pub(crate) cookie: String,
     pub(crate) logins: Logins,
     pub(crate) past: Mutex<Past>,
+    pub(crate) activity: Activity,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) views: Semaphore,
 }

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
+use quorate_protocol::internal::shell_word;
+
 /// Whether a terminal would do something else than show it. Newlines and tabs count: a path with one would look
 /// like two.
 fn acts(letter: char) -> bool {
@@ -11,10 +13,43 @@ fn acts(letter: char) -> bool {
         || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// The same text with `\x1b` and the like for what a terminal would obey.
+/// Returns true for a character that acts, has no shape, or looks like a space and is none.
+pub(crate) fn is_unseen(letter: char) -> bool {
+    acts(letter)
+        || letter.is_whitespace() && letter != ' '
+        || matches!(
+            letter,
+            '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{2800}'
+        )
+        || matches!(
+            letter,
+            '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}' | '\u{3164}'
+        )
+        || matches!(letter, '\u{200b}'..='\u{200d}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
+        || matches!(letter, '\u{fe00}'..='\u{fe0f}' | '\u{ffa0}' | '\u{e0000}'..='\u{e0fff}')
+}
+
+/// Quotes text for a POSIX shell in visible characters, which survive being copied from a page.
+pub(crate) fn shell_text(text: &str) -> String {
+    if !text.contains(is_unseen) {
+        return shell_word(text);
+    }
+    let mut format = String::new();
+    for byte in text.bytes() {
+        match byte.is_ascii_alphanumeric() || b"/._".contains(&byte) {
+            true => format.push(byte.into()),
+            false => {
+                let _ = write!(format, "\\{byte:03o}");
+            }
+        }
+    }
+    format!("\"$(printf '{format}')\"")
+}
+
+/// The same text with `\x1b` and the like for what a terminal would obey, and for what nobody could see.
 pub fn escaped(text: &str) -> Cow<'_, str> {
-    match text.contains(acts) {
-        true => Cow::Owned(escape(text, acts)),
+    match text.contains(is_unseen) {
+        true => Cow::Owned(escape(text, is_unseen)),
         false => Cow::Borrowed(text),
     }
 }
@@ -69,6 +104,7 @@ mod tests {
             ("/app/köln", "/app/köln"),
             ("/a\u{1b}[31mred", "/a\\x1b[31mred"),
             ("a\nb\tc\rd", "a\\nb\\tc\\rd"),
+            ("a  b\u{a0}c\u{200b}", "a  b\\xa0c\\u{200b}"),
             ("\u{9b}2J", "\\x9b2J"),
             ("gpj.\u{202e}exe", "gpj.\\u{202e}exe"),
         ] {

@@ -1,4 +1,4 @@
-//! Gives the web console the command line's contexts, and its formats for exports and ACLs.
+//! Gives the web console the command line's contexts, its formats for exports and ACLs, and its assessment of an ensemble.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use quorate_client::{AclEntry, Client, Zxid};
-use quorate_console::{Context, Failure, Host, Status};
+use quorate_console::{Context, Failure, Host, Status, Tolerance};
+use quorate_server::health::diagnosis::Diagnosis;
 use quorate_state::StateView;
 
 use super::cluster::glance::glance;
@@ -78,6 +79,10 @@ impl Host for CommandLine {
         out: &mut dyn Write,
     ) -> io::Result<()> {
         lines::write(state, last, top, out).map(drop)
+    }
+
+    fn tolerance(&self, diagnosis: &Diagnosis, voters: &[(u64, bool)], serves: bool) -> Tolerance {
+        super::cluster::assess(diagnosis, voters, serves)
     }
 
     fn acl_text(&self, entry: &AclEntry) -> String {

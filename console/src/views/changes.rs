@@ -1,19 +1,25 @@
 //! The last changes below a znode, from the history that the server keeps.
 
-use std::collections::VecDeque;
+mod rows;
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::SystemTime;
 
 use maud::{Markup, html};
 use quorate_client::{EventType, Zxid};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
-use quorate_protocol::internal::shell_word;
 use quorate_server::locks::describe_client;
 use quorate_server::serving::node::Node;
 use quorate_state::Query;
 
+use self::rows::{Row, Rows};
 use crate::failure::Failure;
-use crate::page::Shown;
-use crate::page::{maybe, moment, said, table, znode_link};
+use crate::page::{
+    Shown, copy, count, foreign, link, maybe, moment, ms_of, said, table, znode_link,
+};
+use crate::text::shell_text;
 use crate::visit::Visit;
 
 /// The child that the command line creates and deletes to advance a sequence counter. Lists of changes leave it out.
@@ -22,6 +28,10 @@ pub const FILLER: &str = "quorate-filler";
 const SHOWN: usize = 100;
 /// Of the history, 10,000 changes each: what is written faster than it is read has no end.
 const PARTS_MAX: usize = 100;
+/// Changes that are grouped before other tasks have their turn.
+const STEP: usize = 2000;
+/// A longer path gets no command, which bounds the size of a page.
+const COMMAND_PATH_BYTES_MAX: usize = 4 << 10;
 const KINDS: [(&str, EventType); 3] = [
     ("created", EventType::NodeCreated),
     ("changed", EventType::NodeDataChanged),
@@ -44,29 +54,63 @@ pub(crate) fn head(visit: &Visit) -> Markup {
 }
 
 pub(crate) async fn last(visit: &Visit) -> Shown {
+    let (server, path) = (visit.may_read()?, visit.path()?);
     let (kind, text) = (visit.text("kind"), visit.text("text"));
-    let is_wanted = |change: &Changed| {
-        change.path.contains(text)
-            && !change.path.ends_with(FILLER)
-            && (kind.is_empty() || word(change) == kind)
+    let now_ms = ms_of(SystemTime::now());
+    let time_of = |zxid| visit.console.past.lock().time_of(zxid, now_ms);
+    let session_of = |zxid| {
+        server
+            .replica
+            .inspect(|state| Some(state.author_of(zxid)?.0))
     };
-    let changes = newest(visit, visit.path()?, SHOWN, is_wanted).await?;
-    let server = visit.may_read()?;
-    let rows = changes.iter().map(|it| {
+    let mut rows = Rows::default();
+    for (number, change) in history(visit, path).await?.into_iter().rev().enumerate() {
+        rows.add(change, text, |zxid| (session_of(zxid), time_of(zxid)));
+        if number % STEP == STEP - 1 {
+            tokio::task::yield_now().await;
+        }
+    }
+    let mut rows = rows.all;
+    rows.retain(|it| it.has_text && (kind.is_empty() || word(&it.change) == kind));
+    // A page begins at a zxid, after the rows of that transaction that the previous page had.
+    let position = |zxid| rows.partition_point(|it| it.change.zxid > zxid);
+    let from = visit
+        .text("from")
+        .parse()
+        .map_or(0, |zxid| position(Zxid(zxid)));
+    let from = from.saturating_add(visit.text("skip").parse().unwrap_or(0));
+    let end = from.saturating_add(SHOWN);
+    let filter = [("path", path), ("text", text), ("kind", kind)];
+    let older = rows.get(end).map(|next| {
+        let zxid = next.change.zxid;
+        let (zxid, skip) = (zxid.0.to_string(), (end - position(zxid)).to_string());
+        let place = [("from", &*zxid), ("skip", &*skip)];
+        link("changes", &[&filter[..], &place].concat())
+    });
+    let options = options(&server);
+    let shown = rows.iter().skip(from).take(SHOWN).map(|it| {
         [
-            time(visit, it),
-            said(word(it)),
-            znode_link(&it.path, &it.path),
-            said(format!("{:#x}", it.zxid.0)),
-            maybe(author(&server, it)),
-            undo(it),
+            html! { time { (maybe(time_of(it.first).map(moment))) } },
+            html! { (word(&it.change)) @if it.count > 1 { " " (count(it.count)) " znodes" } },
+            znode_link(&it.change.path, &it.change.path),
+            said(format!("{:#x}", it.first.0)),
+            foreign(author(&server, &it.change).as_deref().unwrap_or("–")),
+            undo(it, &options),
         ]
     });
-    Ok(table(
-        ["Time", "Event", "Znode", "Zxid", "Client", "Undo"],
-        rows,
-        "No matching changes in this server's history.",
-    ))
+    let headings = ["Time", "Event", "Znode", "Zxid", "Client", "Undo"];
+    Ok(html! {
+        p.none {
+            "Run an undo command on this server's machine, as a user who can read its data directory. It shows its plan, and asks \
+                before it writes. Add " code { "--auth" } " if ACLs protect the znodes"
+            @if server.secure_client_address == Some(*server.client_address.lock()) { ", and " code { "--ca" } " and " code { "--cert" } " for TLS" } "."
+        }
+        div.changes { (table(headings, shown, "No matching changes in this server's history.")) }
+        p.actions {
+            @if visit.value("from").is_some() { a.button href=(link("changes", &filter)) { "Newest" } }
+            @if let Some(older) = older { a.button href=(older) { "Older" } }
+        }
+    })
 }
 
 fn author(server: &Node, change: &Changed) -> Option<String> {
@@ -79,16 +123,34 @@ fn author(server: &Node, change: &Changed) -> Option<String> {
     })
 }
 
-/// The command that restores what a change has replaced. A delete may be the last of many, so its command lists them first.
-fn undo(change: &Changed) -> Markup {
-    let moment = match word(change) {
-        "deleted" => String::new(),
-        "changed" => format!(" --before {:#x} --overwrite", change.zxid.0),
+/// The options that lead `quorate undo` to this server's history and client port, from any directory.
+fn options(server: &Node) -> String {
+    let word = |directory: &Path| {
+        let absolute = std::path::absolute(directory);
+        shell_text(&absolute.as_deref().unwrap_or(directory).to_string_lossy())
+    };
+    let (config, mut address) = (&server.config, *server.client_address.lock());
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let mut options = format!("--from {}", word(&config.data_dir));
+    if config.log_dir != config.data_dir {
+        options += &format!(" --log-dir {}", word(&config.log_dir));
+    }
+    format!("{options} --server {}", shell_text(&address.to_string()))
+}
+
+/// The command that restores what a row has deleted or replaced, and nothing else.
+fn undo(row: &Row, options: &str) -> Markup {
+    let scope = match word(&row.change) {
+        _ if row.change.path.len() > COMMAND_PATH_BYTES_MAX => return html! {},
+        "deleted" => "",
+        "changed" => " --data-only --overwrite",
         _ => return html! {},
     };
-    html! {
-        code { "quorate undo " (shell_word(&change.path)) " --from zoo.cfg" (moment) }
-    }
+    let (path, before) = (shell_text(&row.change.path), row.first.0);
+    let command = format!("quorate undo {path} --before {before:#x}{scope} {options}");
+    html! { div.command { code { (command) } (copy(&command)) } }
 }
 
 fn word(change: &Changed) -> &'static str {
@@ -98,27 +160,10 @@ fn word(change: &Changed) -> &'static str {
         .map_or("", |(word, _)| word)
 }
 
-fn time(visit: &Visit, change: &Changed) -> Markup {
-    let now_ms = crate::page::ms_of(std::time::SystemTime::now());
-    maybe(
-        visit
-            .console
-            .past
-            .lock()
-            .time_of(change.zxid, now_ms)
-            .map(moment),
-    )
-}
-
-/// So many of them, the newest first.
-async fn newest(
-    visit: &Visit,
-    path: &str,
-    count: usize,
-    is_wanted: impl Fn(&Changed) -> bool,
-) -> Result<VecDeque<Changed>, Failure> {
+/// The changes at and below `path`, the oldest first. They take less memory than the server's history does.
+async fn history(visit: &Visit, path: &str) -> Result<Vec<Changed>, Failure> {
     let server = visit.may_read()?;
-    let (mut found, mut since) = (VecDeque::new(), Zxid::ZERO);
+    let (mut found, mut since) = (Vec::new(), Zxid::ZERO);
     for _ in 0..PARTS_MAX {
         let asked = GetChanges {
             path: path.to_owned(),
@@ -134,10 +179,8 @@ async fn newest(
                 _ => None,
             });
         let Some(part) = part else { break };
-        for change in part.changes.into_iter().filter(&is_wanted) {
-            found.push_front(change);
-            found.truncate(count);
-        }
+        let changes = part.changes.into_iter();
+        found.extend(changes.filter(|it| !it.path.ends_with(FILLER)));
         if !part.more {
             break;
         }

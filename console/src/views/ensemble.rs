@@ -5,12 +5,18 @@ use maud::{Markup, html};
 use quorate_server::health::reports;
 use quorate_server::peers::wire::ServerReport;
 use quorate_server::raft::leadership::Leadership;
+use quorate_server::serving::node::Node;
 
 use crate::host::{Context, Glance};
-use crate::page::{Shown, action, badge, bytes, count, maybe, moment, said, table, trouble};
+use crate::page::{Shown, action, age, badge, bytes, count, maybe, moment, said, table, trouble};
 use crate::text::escaped;
 use crate::views::sessions::EtcdClients;
 use crate::visit::Visit;
+
+/// Returns true if the server's data is current.
+pub(crate) fn has_quorum(server: &Node) -> bool {
+    server.readiness.may_serve() && !matches!(server.consensus.leadership(), Leadership::Unknown)
+}
 
 pub(crate) async fn own(visit: &Visit) -> Shown {
     let server = visit.server()?;
@@ -108,12 +114,43 @@ pub(crate) async fn own(visit: &Visit) -> Shown {
         .iter()
         .rev()
         .map(|(ms, what)| [said(moment(*ms)), said(what)]);
+    let responds = |id: u64| reports.get(&id).is_some_and(Option::is_some);
+    let voters = listed.iter().filter(|it| it.votes);
+    let voters = Vec::from_iter(voters.map(|it| (it.server, responds(it.server))));
+    let host = &visit.console.host;
+    let tolerance = host.tolerance(&diagnosis, &voters, has_quorum(&server));
+    let silent = Vec::from_iter(
+        listed
+            .iter()
+            .filter(|it| reports.get(&it.server) == Some(&None)),
+    );
     Ok(html! {
         h1 { "Ensemble " @match leader {
             None => (badge(false, "no leader: writes are unavailable")),
             Some(_) if heard < reports.len() => (badge(false, &format!("{heard} of {} servers responding", reports.len()))),
             Some(_) => (badge(true, "all servers responding")),
         } }
+        @if silent.is_empty() && tolerance.problem.is_none() && tolerance.advice.is_none() {
+            @if voters.len() > 1 { p.none { (tolerance.summary) "." } }
+        } @else {
+            div.trouble role="alert" {
+                b { (tolerance.summary) "." }
+                ul {
+                    @for member in &silent {
+                        li {
+                            "Server " (member.server) @if let Some(address) = &member.address { " (" (address) ")" } " is not responding"
+                            @match past.heard.get(&member.server) {
+                                Some(ms) => { "; it last did at " (moment(*ms)) ", " (age(*ms)) " ago." },
+                                None if member.votes => ", and has not since this server started.",
+                                None => ".",
+                            }
+                        }
+                    }
+                    @if let Some(problem) = &tolerance.problem { li { "Problem: " (problem) "." } }
+                    @if let Some(advice) = tolerance.advice { li { "What to do: " (advice) "." } }
+                }
+            }
+        }
         dl.figures { @for (name, number) in figures { div { dt { (name) } dd { (number) } } } }
         h2 { "Servers" }
         div.servers { (table(headings, reports.iter().map(row), "")) }

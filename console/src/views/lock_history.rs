@@ -18,7 +18,7 @@ pub(crate) fn head(visit: &Visit) -> Markup {
 }
 
 pub(crate) async fn all(visit: &Visit) -> Shown {
-    let history = History::read(visit, &*visit.may_read()?, visit.text("path").trim()).await;
+    let history = History::read(visit, &*visit.may_read()?, visit.text("path")).await;
     Ok(history.table(true))
 }
 
@@ -98,7 +98,7 @@ fn cells(tenure: &Tenure) -> [Markup; 5] {
         html! { time title=(format!("until {}", moment(until))) { (span(ms)) } }
     });
     let is_routine = matches!(tenure.cause, None | Some(Cause::Released));
-    let has_failed = tenure.cause.is_some_and(Cause::is_failure);
+    let has_failed = tenure.has_failed();
     // The row has the date.
     let time_of_day = |ms| moment(ms).split_once(' ').unwrap_or_default().1.to_owned();
     [

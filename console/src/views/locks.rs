@@ -15,7 +15,7 @@ use super::sessions::Contacts;
 use super::tree;
 use crate::failure::{Failure, Status};
 use crate::page::{
-    Shown, action, age, badge, below, count, foreign, link, lock_link, maybe, moment, said,
+    Shown, action, age, badge, below, copy, count, foreign, link, lock_link, maybe, moment, said,
     session_link, span, table, who, znode_link,
 };
 use crate::text::escaped;
@@ -29,18 +29,9 @@ const CONTENDERS_SHOWN: usize = 50;
 /// Paths whose ACLs are checked before other tasks have their turn.
 const STEP: usize = 200;
 
-/// Returns the server if its view of the locks is current.
-fn serving(visit: &Visit) -> Result<std::sync::Arc<Node>, Failure> {
-    let server = visit.may_read()?;
-    if !server.readiness.may_serve() {
-        bail!(Unavailable: "This server has no quorum, so it does not know the current holders: use another server");
-    }
-    Ok(server)
-}
-
 /// Returns the lock at `path`, or `None` if it has no contenders.
 pub(crate) fn read(visit: &Visit, path: &str) -> Result<Option<Lock>, Failure> {
-    let server = serving(visit)?;
+    let server = visit.may_read()?;
     check_indexed(&server)?;
     let lock = server.locks().get(path);
     let contenders = lock
@@ -104,7 +95,7 @@ pub(crate) fn head(visit: &Visit) -> Markup {
 }
 
 pub(crate) async fn all(visit: &Visit) -> Shown {
-    let server = serving(visit)?;
+    let server = visit.may_read()?;
     let handovers = server.locks().handovers(server.clock.wall_ms());
     let handovers: BTreeMap<_, _> = handovers
         .into_iter()
@@ -273,7 +264,7 @@ fn vacant(visit: &Visit, server: &Node, path: &str) -> Option<Lock> {
 }
 
 pub(crate) async fn one(visit: &Visit) -> Shown {
-    let server = serving(visit)?;
+    let server = visit.may_read()?;
     let path = match visit.text("path") {
         path if path.starts_with(ETCD_PREFIX) => path,
         _ => visit.path()?,
@@ -363,7 +354,7 @@ pub(crate) async fn one(visit: &Visit) -> Shown {
         .iter()
         .map(|it| [session_link(*it), address(it.get())]);
     Ok(html! {
-        h1 { @if lock.is_etcd() { span.path { (foreign(path)) } } @else { (znode_link(path, path)) } " " span.badge { (kind_of(lock)) } }
+        h1 { @if lock.is_etcd() { span.path { (foreign(path)) } } @else { (znode_link(path, path)) } " " span.badge { (kind_of(lock)) } " " (copy(path)) }
         (conflict(lock))
         h2 { @if is_election { "Leader" } @else { "Held by" } }
         (table(["Identity", "Token", "Held for", "Lease remaining", "Session", "Address", ""], holders, "No holder."))

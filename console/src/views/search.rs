@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use regex::bytes::RegexBuilder;
 
 use super::tree;
+use crate::data::gunzipped;
 use crate::failure::{OrFail as _, Status};
 use crate::page::{Shown, below};
 use crate::page::{count, said, table, znode_link};
@@ -39,7 +40,24 @@ pub(crate) async fn found(visit: &Visit) -> Shown {
         .build();
     let wanted = wanted.or_fail(Status::Usage)?;
     let looks_at_data = visit.value("data").is_some();
-    let (mut found, mut seen, mut closed) = (Vec::new(), 0u64, 0u64);
+    // Where a znode has the text, if it does.
+    let place_in = |path: &str| {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        if wanted.is_match(name.as_bytes()) {
+            return Some("name");
+        }
+        let read = || {
+            server
+                .replica
+                .inspect(|state| tree::contents(visit, &server, state, path))
+        };
+        let (data, _) = looks_at_data.then(read)?.ok()?;
+        let matches =
+            wanted.is_match(&data) || gunzipped(&data).is_some_and(|it| wanted.is_match(&it));
+        matches.then_some("data")
+    };
+    let mut found = Vec::from_iter(place_in(top).map(|place| (top.to_owned(), place)));
+    let (mut seen, mut closed) = (1u64, 0u64);
     let (begun, mut turn) = (Instant::now(), Instant::now());
     // Lists that are to be read: a parent, and the child after which to go on.
     let mut lists = vec![(top.to_owned(), String::new())];
@@ -70,19 +88,10 @@ pub(crate) async fn found(visit: &Visit) -> Shown {
                 break;
             }
             let path = below(&parent, name);
-            let (has_children, data) = server.replica.inspect(|state| {
-                let data = looks_at_data.then(|| tree::contents(visit, &server, state, &path).ok());
-                (
-                    state.stat(&path).is_some_and(|stat| stat.num_children > 0),
-                    data.flatten(),
-                )
-            });
+            let stat = server.replica.inspect(|state| state.stat(&path));
+            let has_children = stat.is_some_and(|stat| stat.num_children > 0);
             let found_before = found.len();
-            if wanted.is_match(name.as_bytes()) {
-                found.push((path.clone(), "name"));
-            } else if data.is_some_and(|(data, _)| wanted.is_match(&data)) {
-                found.push((path.clone(), "data"));
-            }
+            found.extend(place_in(&path).map(|place| (path.clone(), place)));
             path_bytes += path.len() * (found.len() - found_before + usize::from(has_children));
             lists.extend(has_children.then(|| (path, String::new())));
             seen += 1;

@@ -1,6 +1,8 @@
 //! The sessions of the whole ensemble, each as its server and the leader know it, and the clients of the etcd port.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::join;
@@ -14,6 +16,7 @@ use quorate_server::serving::node::Node;
 use quorate_server::traffic::ClientUsage;
 use quorate_state::Query;
 
+use crate::activity::{Loads, SAMPLED_MAX};
 use crate::failure::Failure;
 use crate::page::{
     Shown, action, age, count, foreign, link, lock_link, maybe, said, session_link, span, table,
@@ -121,7 +124,17 @@ pub(crate) fn id_of(text: &str) -> Result<SessionId, Failure> {
     )
 }
 
-async fn listed(visit: &Visit, server: &Node, ids: &[SessionId]) -> Markup {
+/// All sessions in the order of their IDs, and their load.
+async fn with_loads(visit: &Visit, server: &Node) -> (Vec<SessionId>, Arc<Loads>) {
+    let mut ids: Vec<_> = server
+        .replica
+        .inspect(|state| state.sessions().map(|(id, _)| id).collect());
+    ids.sort_unstable();
+    let loads = visit.console.activity.of(server, &ids).await;
+    (ids, loads)
+}
+
+async fn listed(visit: &Visit, server: &Node, ids: &[SessionId], loads: &Loads) -> Markup {
     let contacts = Contacts::of(server, ids).await;
     let shows_users = visit.may_read().is_ok();
     let rows = ids.iter().filter_map(|id| {
@@ -148,7 +161,7 @@ async fn listed(visit: &Visit, server: &Node, ids: &[SessionId]) -> Markup {
             maybe(contacts.left_ms(*id).map(span)),
             said(count(ephemerals)),
             maybe(client.map(|it| count(it.watches))),
-            maybe(client.map(|it| count(it.requests))),
+            maybe(loads.get(&id.get()).and_then(|it| it.per_second).map(count)),
         ])
     });
     let headings = [
@@ -162,30 +175,44 @@ async fn listed(visit: &Visit, server: &Node, ids: &[SessionId]) -> Markup {
         "Expires in",
         "Ephemerals",
         "Watches",
-        "Requests",
+        "Requests/s",
     ];
     table(headings, rows, "None.")
 }
 
 pub(crate) async fn all(visit: &Visit) -> Shown {
     let server = visit.server()?;
-    let after = visit.value("after").map(id_of).transpose()?;
-    let mut ids: Vec<_> = server
-        .replica
-        .inspect(|state| state.sessions().map(|(id, _)| id).collect());
-    let total = ids.len();
-    ids.retain(|id| Some(*id) > after);
-    ids.sort_unstable();
-    let has_more = ids.len() > REPORTED_MAX;
-    ids.truncate(REPORTED_MAX);
-    let (table, etcd) = join(listed(visit, &server, &ids), EtcdClients::of(&server)).await;
+    let (address, skip) = (
+        visit.text("address"),
+        visit.text("skip").parse().unwrap_or(0),
+    );
+    let (mut ids, loads) = with_loads(visit, &server).await;
+    let (total, load) = (ids.len(), |id: &SessionId| loads.get(&id.get()));
+    if !address.is_empty() {
+        let wanted: IpAddr = address
+            .parse()
+            .map_err(|_| failure!(Usage: "{} is not an IP address", escaped(address)))?;
+        ids.retain(|id| load(id).is_some_and(|it| it.address == Some(wanted)));
+    }
+    ids.sort_by_cached_key(|id| Reverse(load(id).and_then(|it| it.per_second).unwrap_or(0)));
+    let page = Vec::from_iter(ids.iter().copied().skip(skip).take(REPORTED_MAX));
+    let next = Some(skip.saturating_add(REPORTED_MAX)).filter(|next| *next < ids.len());
+    let (table, etcd) = join(
+        listed(visit, &server, &page, &loads),
+        EtcdClients::of(&server),
+    )
+    .await;
     Ok(html! {
-        h1 { "Sessions (" (count(total)) ")" }
+        h1 { "Sessions " @if !address.is_empty() { "from " (address) " " } "(" (count(ids.len())) ")" }
+        p.none {
+            "The busiest of all servers come first."
+            @if total > SAMPLED_MAX { " Only " (count(SAMPLED_MAX)) " of " (count(total)) " sessions are measured and can be found by address." }
+        }
         (table)
         p.actions {
-            @if after.is_some() { a.button href="sessions" { "First" } }
-            @if let Some(last) = ids.last().filter(|_| has_more) {
-                a.button href=(link("sessions", &[("after", &last.to_string())])) { "Next " (REPORTED_MAX) }
+            @if skip > 0 { a.button href=(link("sessions", &[("address", address)])) { "First" } }
+            @if let Some(next) = next {
+                a.button href=(link("sessions", &[("address", address), ("skip", &next.to_string())])) { "Next " (REPORTED_MAX) }
             }
         }
         @if let Some(etcd) = etcd { (etcd.listed(visit.may_read().is_ok())) }
@@ -211,7 +238,8 @@ pub(crate) async fn one(visit: &Visit) -> Shown {
         .inspect(|state| state.session(id).map(|_| state.ephemeral_count_of(id)));
     let owned =
         owned.ok_or_else(|| failure!(NotFound: "Session {id} has ended or never existed"))?;
-    let facts = listed(visit, &server, &[id]).await;
+    let (_, loads) = with_loads(visit, &server).await;
+    let facts = listed(visit, &server, &[id], &loads).await;
     let paths: Vec<String> = match visit.may_read().is_ok() && owned <= EPHEMERALS_LISTED_MAX {
         true => server.replica.inspect(|state| {
             let may_see = |path: &String| {

@@ -1,7 +1,7 @@
 //! Draws tenures on a time axis, one row for each holder, so that failures stand out from planned hand-overs.
 
 use maud::{Markup, html};
-use quorate_server::locks::{Cause, Tenure};
+use quorate_server::locks::Tenure;
 
 use super::lock_history::holder_of;
 use crate::page::{foreign, moment};
@@ -46,7 +46,7 @@ pub(super) fn of(tenures: &[Tenure], now_ms: i64) -> Markup {
                 span { (foreign(name)) }
                 svg height="20" width="100%" role="img" aria-label=(format!("Tenures of {}", escaped(name))) {
                     @for tenure in tenures.iter().rev() {
-                        @let (left, has_failed) = (x(tenure.since_ms), tenure.cause.is_some_and(Cause::is_failure));
+                        @let (left, has_failed) = (x(tenure.since_ms), tenure.has_failed());
                         @let width = (x(end_of(tenure)) - left).max(WIDTH_MIN);
                         g.failed[has_failed].current[tenure.cause.is_none()] {
                             title { (moment(tenure.since_ms)) ": " (escaped(&tenure.explanation(moment))) }

@@ -7,13 +7,14 @@ use quorate_protocol::Response;
 use quorate_protocol::extension::{ExtendedRead, GetChildrenAfter, Page};
 use quorate_server::health::reports;
 use quorate_server::serving::node::Node;
-use quorate_state::{OpError, Query, State};
+use quorate_state::{OpError, Query, State, StateView, ZnodeKind};
 
 use crate::data;
 use crate::failure::Failure;
 use crate::page::{Shown, below, trouble};
 use crate::page::{
-    action, bytes, count, foreign, link, maybe, moment, said, session_link, table, znode_link,
+    action, bytes, copy, count, foreign, link, maybe, moment, said, session_link, span, table,
+    znode_link,
 };
 use crate::text::escaped;
 use crate::visit::Visit;
@@ -164,9 +165,12 @@ pub(crate) async fn znode(visit: &Visit) -> Shown {
             Response::Acl { acl, .. } => acl,
             _ => Vec::new(),
         };
-        Ok((data, page, stats, acl))
+        Ok((data, page, stats, acl, state.view()))
     });
-    let (data, page, stats, acl) = read.map_err(|error| refusal(path, &error))?;
+    let (data, page, stats, acl, view) = read.map_err(|error| refusal(path, &error))?;
+    let kind = kind_of(&view, path);
+    let kinds = Vec::from_iter(page.names.iter().map(|it| kind_of(&view, &below(path, it))));
+    drop(view);
     let reports = reports::collect(&server.health, &[], Some(path)).await;
     let watchers = reports.iter().flat_map(|(id, report)| {
         report
@@ -189,28 +193,27 @@ pub(crate) async fn znode(visit: &Visit) -> Shown {
             said(id.max(&1)),
         ])
     });
-    let rows = page.names.iter().zip(&stats).map(|(name, stat)| {
-        [
-            znode_link(&below(path, name), name),
-            said(stat.map_or("not readable", |it| {
-                if it.ephemeral_owner == 0 {
-                    "persistent"
-                } else {
-                    "ephemeral"
-                }
-            })),
-            maybe(stat.map(|it| count(it.num_children))),
-            maybe(stat.map(|it| bytes(it.data_length.unsigned_abs().into()))),
-            maybe(stat.filter(|it| it.mtime > 0).map(|it| moment(it.mtime))),
-        ]
-    });
+    let rows = page
+        .names
+        .iter()
+        .zip(&stats)
+        .zip(&kinds)
+        .map(|((name, stat), kind)| {
+            [
+                znode_link(&below(path, name), name),
+                said(stat.map_or("not readable", |_| kind.as_str())),
+                maybe(stat.map(|it| count(it.num_children))),
+                maybe(stat.map(|it| bytes(it.data_length.unsigned_abs().into()))),
+                maybe(stat.filter(|it| it.mtime > 0).map(|it| moment(it.mtime))),
+            ]
+        });
     let (here, stat) = ([("path", path)], page.stat);
     let parent = path.strip_suffix("/leases").unwrap_or(path);
     let lock = [path, parent]
         .into_iter()
         .find(|path| server.locks().contains(path));
     Ok(html! {
-        h1.path { (crumbs(path)) }
+        h1.path { (crumbs(path)) " " (copy(path)) }
         p.actions {
             (action("create", "New child", &here)) (action("edit", "Edit", &here)) (action("acl", "Edit ACL", &here))
             @if path != "/" { (action("delete", "Delete", &here)) }
@@ -233,7 +236,7 @@ pub(crate) async fn znode(visit: &Visit) -> Shown {
                 h2 { "Data (" (bytes(data.len() as u64)) ")" }
                 @if data.is_empty() { p.none { "None." } } @else { (data::shown(("tree", ("path", path)), &data, visit.text("as"))) }
                 h2 { "Stat" }
-                (in_words(&stat))
+                (in_words(&stat, &kind))
                 h2 { "ACL" }
                 (table(["Identity", "Permissions"], acl.iter().take(100).map(entry), "Unrestricted."))
                 h2 { "Watches" }
@@ -258,13 +261,23 @@ fn crumbs(path: &str) -> Markup {
     }
 }
 
-fn in_words(stat: &Stat) -> Markup {
+/// The type of a znode, which its stat does not show.
+fn kind_of(view: &StateView, path: &str) -> String {
+    match view.for_each_znode_below(path, |_, znode, _| Err(znode.kind)) {
+        Err(ZnodeKind::Ephemeral(_)) => "ephemeral".to_owned(),
+        Err(ZnodeKind::Container) => "container".to_owned(),
+        Err(ZnodeKind::Ttl(ms)) => format!("TTL of {}", span(ms.unsigned_abs())),
+        Err(ZnodeKind::Persistent) | Ok(()) => "persistent".to_owned(),
+    }
+}
+
+fn in_words(stat: &Stat, kind: &str) -> Markup {
     html! {
         dl.facts {
             dt { "Type" }
             dd { @match SessionId::new(stat.ephemeral_owner) {
                 Some(owner) => { "ephemeral, owned by session " (session_link(owner)) },
-                None => "persistent",
+                None => (kind),
             } }
             @if stat.ctime > 0 { dt { "Created" } dd { (moment(stat.ctime)) ", zxid " (format!("{:#x}", stat.czxid.0)) } }
             @if stat.mtime > 0 { dt { "Modified" } dd { (moment(stat.mtime)) ", zxid " (format!("{:#x}", stat.mzxid.0)) } }

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use quorate_server::traffic::Rates;
 
-use crate::page::{Shown, bytes, count, foreign, said, table};
+use crate::page::{Shown, bytes, count, foreign, link, said, table};
 use crate::visit::Visit;
 
 const LINES_MAX: usize = 50;
@@ -23,7 +23,10 @@ pub(crate) async fn all(visit: &Visit) -> Shown {
     let clients = usage.clients.iter().take(LINES_MAX).map(|it| {
         let [writes, reads, written, read] = cells(&it.rates);
         [
-            said(&it.address),
+            match &*it.protocol {
+                "zookeeper" => html! { a href=(link("sessions", &[("address", &it.address)])) title="Its sessions" { (it.address) } },
+                _ => said(&it.address),
+            },
             foreign(if it.user.is_empty() { "–" } else { &it.user }),
             said(&it.protocol),
             writes,

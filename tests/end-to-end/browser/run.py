@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the web console in Chromium. test_console.py lists the requirements."""
+"""Tests the web console in Chromium. Each test file lists its requirements."""
 
 import argparse
 import sys
@@ -10,9 +10,11 @@ from tests.support.fixtures import run_pytest
 
 PARSER = argparse.ArgumentParser(description=__doc__)
 PARSER.add_argument("pictures", nargs="?", metavar="DIR", help="save screenshots; the manual's are in docs/console")
-PARSER.add_argument("--smoke", action="store_true", help="only open the main views, as CI does")
+PARSER.add_argument(
+    "--smoke", action="store_true", help="only open the main views and run the quick journeys, as CI does"
+)
 PARSER.add_argument("--large", action="store_true", help="measure each view with a million znodes, 10,000 contenders")
 
 if __name__ == "__main__":
-    PARSER.parse_intermixed_args()
-    run_pytest(Path(__file__).with_name("test_console.py"))
+    here = Path(__file__).parent
+    run_pytest(here / "test_console.py" if PARSER.parse_intermixed_args().large else here)

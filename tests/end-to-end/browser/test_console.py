@@ -41,7 +41,7 @@ VIEWS = {
     "tree": "tree?path=/app/config",
     "sessions": "sessions",
     "live": "live",
-    "changes": "changes",
+    "changes": "changes?path=/app",
     "contexts": "ensembles",
 }
 
@@ -140,6 +140,9 @@ class Scene:
             ("logo", bytes(range(256))),
         ]:
             self.zk.create(f"/app/config/{name}", data)
+        self.zk.set("/app/config/features", b"checkout=off")
+        self.zk.create("/app/routes/eu/primary", makepath=True)
+        self.zk.delete("/app/routes", recursive=True)
         self.zk.get("/app/config", watch=lambda _: None)
         self.zk.create(ODD, b"</pre><script>alert(1)</script>", makepath=True)
         self.zk.create("/odd/large", bytes(1_000_000))
@@ -171,6 +174,8 @@ def follow_login_link(page, scene):
 
 def press(page, name):
     page.get_by_role("link", name=name, exact=True).or_(page.get_by_role("button", name=name, exact=True)).first.click()
+    # Rows do not change under the pointer.
+    page.mouse.move(0, 0)
 
 
 def shows(page, text):
@@ -179,6 +184,7 @@ def shows(page, text):
 
 def confirm(page, done):
     page.locator("button.primary").click()
+    page.mouse.move(0, 0)
     shows(page, done)
 
 
@@ -309,7 +315,7 @@ def change_who_holds(page, scene):
     expect(holder).to_contain_text("worker-3")
 
 
-def change_the_ensemble(page, scene):
+def change_the_ensemble(page, scene, pictures):
     page.goto(address(""))
     press(page, "Drain this server")
     confirm(page, "This server is drained.")
@@ -321,8 +327,21 @@ def change_the_ensemble(page, scene):
     shows(page, f"Server {leader} is the leader")
     scene.servers[leader].kill()
     shows(page, "2 of 3 servers responding")
+    shows(page, f"Server {leader} ({HOSTS[leader]}:2888) is not responding; it last did at")
+    shows(page, "2 of 3 voting servers are up, none may fail")
+    problem, advice = (page.locator("li", has_text=it).inner_text() for it in ("Problem: ", "What to do: "))
+    if pictures:
+        page.screenshot(path=f"{pictures}/degraded-light.png", full_page=True)
+    words = [QUORATE, "health", "-s", SERVERS]
+    health = subprocess.run(words, env=ENVIRONMENT, text=True, capture_output=True, check=False).stdout
+    assert all(it.split(": ", 1)[1].rstrip(".") in health for it in (problem, advice)), health
     scene.servers[5 - leader].kill()
     shows(page, "no leader: writes are unavailable")
+    shows(page, "start the stopped servers")
+    page.goto(address("lock?path=/locks/payout"))
+    shows(page, "Stale: this server has no quorum")
+    expect(page.locator(".stale table").first).to_contain_text("worker-3")
+    page.goto(address(""))
     scene.start(2)
     scene.start(3)
     shows(page, "all servers responding")
@@ -418,5 +437,5 @@ def test_console(pytestconfig: pytest.Config, tmp_path: Path, cleanup: contextli
             take_pictures(page, options.pictures)
             change_the_tree(page, scene)
             change_who_holds(page, scene)
-            change_the_ensemble(page, scene)
+            change_the_ensemble(page, scene, options.pictures)
         assert faults == [], faults

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::status::{WORDS, leader_zxid};
 use super::survey::{Asker, Server, Survey, states_of, survey_within};
-use super::tolerance::{Voters, Zone};
+use super::tolerance::{Margin, Voters, Zone};
 use super::words::{Said, State};
 use super::{digests, lag};
 use crate::online::verb::*;
@@ -65,6 +65,16 @@ struct Verdict {
     /// The disks, links and servers that the ensemble itself blames. Each is also among the problems or notes.
     findings: Vec<Finding>,
     zones: Vec<Zone>,
+}
+
+impl Verdict {
+    fn margin(&self) -> Margin {
+        Margin {
+            voters: self.voters,
+            up: self.voters_up,
+            may_fail: self.may_fail,
+        }
+    }
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Health) -> Result<Exit, Failure> {
@@ -196,21 +206,12 @@ fn print(cli: &Cli, health: &Verdict) -> Result<(), Failure> {
         true => "healthy",
         false => "unhealthy",
     };
-    let of = match health.voters {
-        1 if health.voters_up == 1 => "standalone server".to_owned(),
-        voters => format!("{} of {voters} voting servers are up", health.voters_up),
-    };
-    let margin = match health.may_fail {
-        _ if !health.serves => "reads and writes are not served".to_owned(),
-        None => "fault tolerance is unknown".to_owned(),
-        Some(0) => "none may fail".to_owned(),
-        Some(left) => format!("{left} more may fail"),
-    };
+    let summary = health.margin().summary(health.serves);
     let write = health
         .write_ms
         .map_or_else(String::new, |ms| format!("; a write took {ms} ms"));
     print::out(|out| {
-        say!(out: "{verdict}: {of}, {margin}{write}");
+        say!(out: "{verdict}: {summary}{write}");
         for (kind, texts) in [("problem", &health.problems), ("note", &health.notes)] {
             for text in texts {
                 say!(out: "{kind}: {}", escaped(text));
@@ -335,7 +336,6 @@ fn count(survey: &Survey, behind: &[Option<i64>], differing: &[&Server], health:
         }
         (0, voters.may_fail())
     };
-    let majority = health.voters / 2 + 1;
     if unknown > 0 && may_fail == 0 {
         health.problems.push(format!(
             "cannot tell whether {unknown} of the servers are up: list all servers in --server, or add mntr to \
@@ -344,16 +344,9 @@ fn count(survey: &Survey, behind: &[Option<i64>], differing: &[&Server], health:
         return;
     }
     health.may_fail = Some(may_fail);
-    if may_fail == 0 && health.voters_up > majority {
-        let text =
-            "one more failure may lose the quorum, because of broken links between the voters";
-        health.problems.push(text.to_owned());
-    } else if may_fail == 0 && health.voters > 2 {
-        health.problems.push(format!(
-            "one more failure may lose the quorum: of {} voting servers {} are up, and {majority} are required",
-            health.voters, health.voters_up
-        ));
-    }
+    let margin = health.margin();
+    health.problems.extend(margin.problem());
+    health.notes.extend(margin.advice().map(str::to_owned));
 }
 
 /// Returns the voters that the leader lists, and which of them could take over.
@@ -367,22 +360,9 @@ fn voters(survey: &Survey, behind: &[Option<i64>], differing: &[&Server]) -> Vot
         .map(|(server, _)| server)
         .chain(differing.iter().copied());
     let lost: BTreeSet<u64> = lost.filter_map(|server| server.id).collect();
-    let mut voters = Voters::default();
-    for state in survey.states.iter().filter(|state| !state.is_observer) {
-        let member = survey.diagnosis.members.get(&state.id);
-        voters.count += 1;
-        if state.votes() && !lost.contains(&state.id) && !member.is_some_and(|it| it.is_impaired) {
-            voters.working.insert(state.id);
-        }
-        if let Some(member) = member {
-            voters
-                .zones
-                .extend(member.zone.clone().map(|zone| (state.id, zone)));
-            let broken = member.broken_links.iter().map(|peer| (state.id, *peer));
-            voters.broken_links.extend(broken);
-        }
-    }
-    voters
+    let voters = survey.states.iter().filter(|state| !state.is_observer);
+    let voters = voters.map(|state| (state.id, state.votes() && !lost.contains(&state.id)));
+    Voters::of(&survey.diagnosis, voters)
 }
 
 /// Reports the ensemble's own findings, and problems that only this check can detect.

@@ -23,4 +23,5 @@ mod words;
 
 pub(super) use self::clients::clients;
 pub(super) use self::enforcement::unenforced_quotas;
+pub(super) use self::tolerance::assess;
 pub(super) use self::words::hexadecimal;

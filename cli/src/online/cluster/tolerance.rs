@@ -1,7 +1,9 @@
 //! Computes which failures an ensemble survives, from its working voters, their zones and the links between them.
+//! `quorate health` and the console both report it in these words.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_server::health::diagnosis::Diagnosis;
 use serde::Serialize;
 
 /// With more working voters than this, trying every combination of failures would take too long.
@@ -26,7 +28,108 @@ pub(super) struct Zone {
     pub(super) loss_is_survivable: bool,
 }
 
+/// How many voters are up, and what further failures would do.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Margin {
+    pub(super) voters: usize,
+    pub(super) up: usize,
+    /// `None` if the state of some servers is unknown.
+    pub(super) may_fail: Option<usize>,
+}
+
+impl Margin {
+    fn majority(self) -> usize {
+        self.voters / 2 + 1
+    }
+
+    pub(super) fn summary(self, serves: bool) -> String {
+        let of = match self.voters {
+            1 if self.up == 1 => "standalone server".to_owned(),
+            voters => format!("{} of {voters} voting servers are up", self.up),
+        };
+        match self.may_fail {
+            _ if !serves => format!("{of}, reads and writes are not served"),
+            None => format!("{of}, fault tolerance is unknown"),
+            Some(0) => format!("{of}, none may fail"),
+            Some(left) => format!("{of}, {left} more may fail"),
+        }
+    }
+
+    /// Explains why an ensemble that should tolerate a failure does not.
+    pub(super) fn problem(self) -> Option<String> {
+        const RISK: &str = "one more failure may lose the quorum";
+        let (voters, up, majority) = (self.voters, self.up, self.majority());
+        match self.may_fail? {
+            0 if up > majority => Some(format!(
+                "{RISK}, because of broken links between the voters"
+            )),
+            0 if voters > 2 => Some(format!(
+                "{}: of {voters} voting servers {up} are up, and {majority} are required",
+                if up < majority {
+                    "too few voters are working"
+                } else {
+                    RISK
+                }
+            )),
+            _ => None,
+        }
+    }
+
+    /// What to do about the voters that are not up.
+    pub(super) fn advice(self) -> Option<&'static str> {
+        match self.may_fail? {
+            _ if self.up >= self.voters || self.voters == 1 => None,
+            _ if self.up < self.majority() => Some(
+                "start the stopped servers, and check the network between them; do not clear a data directory or run \
+                 `quorate recover` while they can still return",
+            ),
+            0 => Some(
+                "start or repair each voter that is not up, beginning with its log; until then, do not stop or restart another",
+            ),
+            _ => Some("start or repair each voter that is not up, beginning with its log"),
+        }
+    }
+}
+
+/// Assesses `voters`, each with whether it responds, for the console.
+pub(in crate::online) fn assess(
+    diagnosis: &Diagnosis,
+    voters: &[(u64, bool)],
+    serves: bool,
+) -> quorate_console::Tolerance {
+    let voters = Voters::of(diagnosis, voters.iter().copied());
+    let margin = Margin {
+        voters: voters.count,
+        up: voters.working.len(),
+        may_fail: Some(voters.may_fail()),
+    };
+    quorate_console::Tolerance {
+        summary: margin.summary(serves),
+        problem: margin.problem(),
+        advice: margin.advice(),
+    }
+}
+
 impl Voters {
+    /// `all` has each voter's ID, and whether it is running. An impaired one does not count as working.
+    pub(super) fn of(diagnosis: &Diagnosis, all: impl Iterator<Item = (u64, bool)>) -> Self {
+        let mut voters = Self::default();
+        for (id, is_running) in all {
+            let member = diagnosis.members.get(&id);
+            voters.count += 1;
+            if is_running && !member.is_some_and(|it| it.is_impaired) {
+                voters.working.insert(id);
+            }
+            if let Some(member) = member {
+                let zone = member.zone.clone();
+                voters.zones.extend(zone.map(|zone| (id, zone)));
+                let broken = member.broken_links.iter().map(|peer| (id, *peer));
+                voters.broken_links.extend(broken);
+            }
+        }
+        voters
+    }
+
     fn majority(&self) -> usize {
         self.count / 2 + 1
     }
