@@ -67,6 +67,7 @@ async fn hundreds_of_partitions_move_in_a_few_round_trips() {
     let a = tokio::spawn(work(a, "a", Arc::clone(&book)));
     until(&book, "the first has all", |it| it.workers.len() == 1000).await;
     let b = partitioner(&taker.client, "b", 1000);
+    #[expect(clippy::async_yields_async, reason = "the task outlives the count")]
     let moving = async {
         let b = tokio::spawn(work(b.join().await.unwrap(), "b", Arc::clone(&book)));
         until(&book, "they share", |it| count(it, "b") == 500).await;

@@ -120,6 +120,7 @@ async fn a_handle_that_had_to_wait_reads_the_record_only_once_it_is_first() {
     lock.run(async |_| ()).await.unwrap();
     for _ in 0..2 {
         let holder = Mutex::new(&other, "/lock").acquire().await.unwrap();
+        #[expect(clippy::async_yields_async, reason = "the task outlives the count")]
         let (waiter, count) = counted
             .count(async {
                 let watched = server.pass_next(OpCode::Exists);
