@@ -79,14 +79,17 @@ impl Health {
     }
 
     async fn ask(&self, server: u64) -> (u64, Result<ServerStatus, PeerError>) {
-        // A release before 0.5 answers status requests, but takes no part in this server's quorum.
-        if let Some((_, error)) = self.peers.unreachable_since(server)
+        let status = ask_status(&self.peers, server, self.membership.status_request()).await;
+        // A release before 0.5 answers status requests, but takes no part in this server's quorum. The link's last error may date
+        // from before that server started.
+        if status.is_ok()
+            && self.peers.unreachable_since(server).is_some()
+            && let Err(error) = self.peers.test_connection(server).await
             && matches!(&error, PeerError::Refused { refusal, .. } if refusal.code == RefusalCode::Version)
         {
             return (server, Err(error));
         }
-        let asked = self.membership.status_request();
-        (server, ask_status(&self.peers, server, asked).await)
+        (server, status)
     }
 
     /// Whether a server is there with the ensemble's data.
