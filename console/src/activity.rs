@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 /// Each hundred sessions take a request to every server.
 pub(crate) const SAMPLED_MAX: usize = 5000;
-/// A sample is reused for so long, and is the base of the next one until it is `BASE_AGE_MAX` old.
+/// How long a sample is reused. It remains the baseline for the next one until it is `BASE_AGE_MAX` old.
 const AGE_MAX: Duration = Duration::from_secs(1);
 const BASE_AGE_MAX: Duration = Duration::from_secs(30);
 const FIRST_INTERVAL: Duration = Duration::from_millis(300);

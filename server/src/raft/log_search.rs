@@ -58,7 +58,7 @@ impl LogSearch {
         }
     }
 
-    /// The library has got a result for a request with entries. After a redirection, too, it may know better.
+    /// Forgets the position once a request with entries has a result. A redirection counts, so it cannot repeat forever.
     pub(super) fn on_response(&self, server: u64) {
         self.unanswered.lock().remove(&server);
     }

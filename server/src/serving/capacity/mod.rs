@@ -156,7 +156,7 @@ impl CapacityGuard {
         self.window_bytes.load(Relaxed)
     }
 
-    /// Returns the window for a write that adds `bytes`, and the units that it takes. One that is larger takes the whole window.
+    /// Returns the window for a write that adds `bytes`, and the units that it takes. An oversized write takes all of them.
     fn window_for(&self, (stored, bytes): (u64, u64)) -> Option<(Arc<Semaphore>, u32)> {
         // The shares of the reserve leave room only for the small windows.
         let may_use_reserve =
