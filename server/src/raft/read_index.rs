@@ -1,7 +1,8 @@
 //! Read indexes, which determine the entries that a read must see without writing to the log.
 //!
 //! A server requests the leader's commit index, and the leader confirms its leadership with a
-//! majority, of which the request itself may be a part (see `endorsement`). The request begins after the reads that it serves have arrived, and lists the sessions
+//! majority, of which the request itself may be a part (see `endorsement`). The request
+//! begins after the reads that it serves have arrived, and lists the sessions
 //! that were active on this server. Once the index is confirmed,
 //!
 //! - a ping may be acknowledged, because the leader has recorded it (unless it arrived too late:
