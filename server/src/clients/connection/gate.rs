@@ -3,6 +3,9 @@
 //! A connection's requests are served in order, so a request that waits for a rate limit also delays the pings behind it.
 //! To keep the session alive, a request may wait only until the connection's oldest unserved input is
 //! [`Gate::delay_max_us`] old. After that, requests beyond the rate are rejected until the backlog is gone.
+//!
+//! Releases of locks bypass the limits, but only at a bounded rate, because a client could repeat a failing release endlessly.
+//! A client that restores too many watches is disconnected, because it would ignore an error.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
