@@ -9,8 +9,7 @@ import contextlib
 import os
 import statistics
 import sys
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -27,11 +26,6 @@ LANGUAGES = ["python", "go", "java"]
 LOCKS = ["library", "plain"]
 LOGS = BUILD / "measure"
 RUN_MS = 1000
-
-
-def handovers(clients: list[Client], path: str, limit_s: float) -> list[float]:
-    with ThreadPoolExecutor(len(clients)) as pool:
-        return [sum(pool.map(lambda it: it.run("cycle", path, RUN_MS, limit_s)[0], clients)) * 1000 / RUN_MS]
 
 
 def free(clients: list[Client], path: str, limit_s: float) -> list[float]:
@@ -56,7 +50,6 @@ class Metric(NamedTuple):
 
 
 METRICS = {
-    "handovers": Metric(handovers, ["Handovers per second, 4 processes"], digits=0, jvm_warm_up=20, processes=4),
     "free": Metric(free, ["Free lock at a 5 ms round trip (ms)"], digits=1, jvm_warm_up=8, round_trip_s=0.005),
     "crowd": Metric(
         crowd, ["1,000 waiters, time (s)", "1,000 waiters, CPU (s)"], digits=2, jvm_warm_up=3, warm_up=0, runs=3
@@ -101,6 +94,14 @@ def summary(values: list[float], digits: int) -> str:
     return f"{statistics.median(values):.{digits}f} ({min(values):.{digits}f}–{max(values):.{digits}f})"
 
 
+def table_rows(metric: Metric, language: str, runs: dict[str, list[list[float]]]) -> Iterator[str]:
+    for index, row in enumerate(metric.rows):
+        library, plain = ([it[index] for it in runs.get(lock, [])] for lock in LOCKS)
+        ratio = f"{statistics.median(library) / statistics.median(plain):.2f}" if library and plain else ""
+        figures = f"{summary(library, metric.digits)} | {summary(plain, metric.digits)} | {ratio}"
+        yield f"| {row} | {language.title()} | {figures} |"
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("only", nargs="*", help=f"any of {', '.join([*LANGUAGES, *METRICS])}; the default is all")
@@ -124,11 +125,7 @@ def main() -> int:
             for language in [it for it in LANGUAGES if it in arguments.only] or LANGUAGES:
                 runs = compare(metric, language, server, arguments)
                 has_failed |= len(runs) < len(LOCKS)
-                for index, row in enumerate(metric.rows):
-                    library, plain = ([it[index] for it in runs.get(lock, [])] for lock in LOCKS)
-                    ratio = f"{statistics.median(library) / statistics.median(plain):.2f}" if library and plain else ""
-                    figures = f"{summary(library, metric.digits)} | {summary(plain, metric.digits)} | {ratio}"
-                    print(f"| {row} | {language.title()} | {figures} |", flush=True)
+                print(*table_rows(metric, language, runs), sep="\n", flush=True)
     return int(has_failed)
 
 
