@@ -1,5 +1,6 @@
 //! Tests of an ensemble in one process: discovery, replication, and the loss of a server.
 
+mod endorsement;
 mod long_apply;
 mod repeated_pauses;
 

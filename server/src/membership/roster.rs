@@ -239,6 +239,12 @@ impl Roster {
         self.lost_up_to.load(Ordering::Relaxed) > 0
     }
 
+    #[cfg(test)]
+    pub(crate) fn set_doubts(&self, is_joining: bool, lost_up_to: u64) {
+        self.is_joining.store(is_joining, Ordering::Relaxed);
+        self.lost_up_to.store(lost_up_to, Ordering::Relaxed);
+    }
+
     pub(super) fn on_caught_up(&self) {
         self.lost_up_to.store(0, Ordering::Relaxed);
     }

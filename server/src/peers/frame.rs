@@ -133,6 +133,8 @@ pub enum Kind {
     Voted = 20,
     Transfer = 21,
     Transferred = 22,
+    /// An `Append` that gets no response. Since version 5.
+    Commit = 23,
 
     SnapshotBegin = 32,
     SnapshotChunk = 33,
@@ -147,7 +149,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 24] = [
+    const ALL: [Self; 25] = [
         Self::Hello,
         Self::Welcome,
         Self::Refused,
@@ -164,6 +166,7 @@ impl Kind {
         Self::Voted,
         Self::Transfer,
         Self::Transferred,
+        Self::Commit,
         Self::SnapshotBegin,
         Self::SnapshotChunk,
         Self::SnapshotEnd,

@@ -386,6 +386,21 @@ async fn requests_votes_and_appends_get_responses() {
 }
 
 #[tokio::test]
+async fn commit_reaches_the_service_and_gets_no_response() {
+    let (mut host, peers) = host_and_peers().await;
+    let mut lane = peers.lane(2, Lane::Replication);
+    assert!(!lane.try_queue_commit(&append(0)), "not connected");
+    lane.open().await.unwrap();
+    assert!(lane.try_queue_commit(&append(0)));
+    lane.flush().await;
+    host.held.recv().await.unwrap();
+    host.service.release.notify_one();
+    let call = lane.send(Kind::Append, &append(6)).await.unwrap();
+    let response = lane.response(Kind::Appended, PATIENCE).await;
+    assert_eq!(response, Ok((call, up_to(6))));
+}
+
+#[tokio::test]
 async fn service_error_reaches_the_caller_as_failed() {
     let (_host, peers) = host_and_peers().await;
     let voted = ask_vote(&peers, Kind::PreVote).await;

@@ -7,6 +7,7 @@ pub(crate) mod applier;
 pub(crate) mod background;
 pub(crate) mod candidacy;
 mod cold_start;
+pub(crate) mod commits;
 pub(crate) mod compaction;
 pub(crate) mod confirmations;
 pub(crate) mod disk_pressure;

@@ -26,6 +26,7 @@ use openraft::raft::{
 use tokio::time::{Instant, timeout};
 
 use super::cold_start::ColdStart;
+use super::commits::Forwarders;
 use super::compaction::Progress;
 use super::election_pause::ElectionPause;
 use super::heartbeats::Heartbeats;
@@ -33,7 +34,7 @@ use super::log_holds::LogHolds;
 use super::log_search::LogSearch;
 use super::quorum_contact::QuorumContact;
 use super::quorum_loss::Silenced;
-use super::replication::{Forwarders, NewestTerm};
+use super::replication::NewestTerm;
 use super::timings::RESPONSE_TIMEOUT;
 use super::types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote};
 use super::{replication, translate};

@@ -279,7 +279,7 @@ impl ReadIndexes {
     }
 
     /// Must be called after the reads that the request serves have been taken from the queue.
-    fn endorsement(&self) -> Option<Endorsement> {
+    pub(crate) fn endorsement(&self) -> Option<Endorsement> {
         let view = self.leader.raft.view();
         let Leadership::Other { leader, .. } = view.leadership else {
             return None;

@@ -3,13 +3,8 @@
 //! A follower therefore learns of a commit while its disk is still syncing, and a distant follower
 //! receives more than one batch per round trip. To keep batches large when responses are fast, only
 //! two requests are sent without delay; each further concurrent request waits for a short pause.
-//!
-//! The Raft library announces each commit in a separate request. If more entries are expected soon,
-//! and no write from the follower's clients is waiting for the commit, it is piggybacked on those
-//! entries instead.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -17,10 +12,10 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, Stream, StreamExt};
 use openraft::error::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
+use super::commits::{Forwarders, Requests};
 use super::log_holds::LogHolds;
 use super::log_search::LogSearch;
 use super::network::rpc_error;
@@ -43,34 +38,9 @@ const BYTES_MAX: usize = 16 << 20;
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum interval between concurrent requests with entries, beyond [`AT_ONCE`].
 const APPEND_PAUSE: Duration = Duration::from_millis(2);
-/// How long a commit notification waits for entries to piggyback on.
-const COMMIT_WAIT: Duration = Duration::from_millis(1);
-/// A follower that has forwarded a write within this time is notified of commits immediately.
-const FORWARDING: Duration = Duration::from_millis(100);
 /// The lowest bandwidth at which a request reaches a follower before its timeout without progress
 /// reports.
 const BYTES_PER_SECOND_MIN: usize = 32 << 10;
-/// Commits wait for entries only after entries have closely followed this many commits in a row.
-/// Under any workload, fewer than 1% of commits therefore wait in vain.
-const STREAK: u32 = 128;
-/// At this streak length, a single gap counts as a scheduling hiccup and only lowers the streak to
-/// `STREAK`.
-const STREAK_MAX: u32 = STREAK + 16;
-
-/// When each follower last forwarded a write to this server. Clones share it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Forwarders(Arc<Mutex<BTreeMap<u64, Instant>>>);
-
-impl Forwarders {
-    pub(crate) fn on_write(&self, server: u64) {
-        self.0.lock().insert(server, Instant::now());
-    }
-
-    fn has(&self, server: u64, now: Instant) -> bool {
-        let last = self.0.lock().get(&server).copied();
-        last.is_some_and(|last| now < last + FORWARDING)
-    }
-}
 
 /// The newest term in which a leader has contacted this server. Clones share it.
 ///
@@ -99,32 +69,6 @@ fn replaced(server: u64) -> PeerError {
     PeerError::Failed { server, reason }
 }
 
-/// Whether entries have been following commits closely.
-#[derive(Debug, Default)]
-struct Pace {
-    streak: u32,
-    /// When the first commit since the last entries occurred.
-    commit_at: Option<Instant>,
-}
-
-impl Pace {
-    fn on_entries(&mut self, now: Instant) {
-        if let Some(commit_at) = self.commit_at.take() {
-            self.streak = match self.streak {
-                streak if now < commit_at + COMMIT_WAIT => STREAK_MAX.min(streak + 1),
-                STREAK_MAX => STREAK,
-                _ => 0,
-            };
-        }
-    }
-
-    /// Records a commit, and returns the deadline until which it should wait for entries, if any.
-    fn on_commit(&mut self, now: Instant) -> Option<Instant> {
-        let until = *self.commit_at.get_or_insert(now) + COMMIT_WAIT;
-        (self.streak >= STREAK && now < until).then_some(until)
-    }
-}
-
 /// The result of one request, as reported to the Raft library.
 pub(super) type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
@@ -149,13 +93,8 @@ where
         holds,
         newest_term: newest_term.0.subscribe(),
         silenced,
-        requests: Requests {
-            stream: requests.fuse(),
-            forwarders,
-            server,
-            pace: Pace::default(),
-            commit: None,
-        },
+        requests: Requests::new(requests, forwarders, server),
+        last_sent: None,
         unanswered: VecDeque::new(),
         unanswered_bytes: 0,
         next_at: Instant::now(),
@@ -179,55 +118,12 @@ struct Replication<'s, S> {
     newest_term: watch::Receiver<u64>,
     silenced: Silenced,
     requests: Requests<S>,
+    /// The entry at which the last request of this stream ended.
+    last_sent: Option<LogId>,
     unanswered: VecDeque<Sent>,
     unanswered_bytes: usize,
     /// The earliest time to send another request while `AT_ONCE` or more are in flight.
     next_at: Instant,
-}
-
-/// The Raft library's requests, without the commit notifications that were piggybacked on entries.
-struct Requests<S> {
-    stream: stream::Fuse<S>,
-    forwarders: Forwarders,
-    server: u64,
-    pace: Pace,
-    /// A held-back request without entries, and the deadline for entries to replace it.
-    commit: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
-}
-
-impl<S> Requests<S>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    fn is_done(&self) -> bool {
-        self.stream.is_done()
-    }
-
-    /// Returns the next request to send. A skipped request needs no response, because the next one
-    /// supersedes it. Cancel safe.
-    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
-        loop {
-            let next = match &self.commit {
-                Some((_, until)) => timeout_at(*until, self.stream.next()).await.ok().flatten(),
-                None => self.stream.next().await,
-            };
-            let waiting = self.commit.take();
-            let Some(request) = next else {
-                return waiting.map(|(request, _)| request);
-            };
-            let now = Instant::now();
-            if !request.entries.is_empty() {
-                self.pace.on_entries(now);
-                return Some(request);
-            }
-            match self.pace.on_commit(now) {
-                Some(until) if !self.forwarders.has(self.server, now) => {
-                    self.commit = Some((request, until));
-                }
-                _ => return Some(request),
-            }
-        }
-    }
 }
 
 /// A request that awaits its response.
@@ -248,7 +144,10 @@ where
     /// Returns the next result, and whether more may follow it. `None` once all requests are answered.
     async fn next_answer(&mut self) -> Result<Option<(AppendResult<TypeConfig>, bool)>, PeerError> {
         let server = self.lane.server();
-        if self.unanswered.is_empty() {
+        while self.unanswered.is_empty() {
+            if self.last_sent.is_some() {
+                self.lane.flush().await;
+            }
             let Some(request) = self.requests.next().await else {
                 return Ok(None);
             };
@@ -337,6 +236,13 @@ where
             server: self.lane.server(),
             reason: error.to_string(),
         })?;
+        let end = last.or(previous);
+        // The response to a bare commit would only repeat that of the request before it.
+        let is_commit = last.is_none() && end.is_some() && end == self.last_sent;
+        self.last_sent = end;
+        if is_commit && self.lane.try_queue_commit(&append) {
+            return Ok(());
+        }
         let bytes = append.entries.iter().map(|entry| entry.payload.len()).sum();
         let call = self.lane.send(Kind::Append, &append).await?;
         let at = Instant::now();
@@ -347,108 +253,9 @@ where
             term: append.leader.term,
             at,
             previous,
-            last: last.or(previous),
+            last: end,
             bytes,
         });
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::EntryPayload;
-    use tokio::sync::mpsc;
-    use tokio::time::sleep;
-
-    use super::*;
-    use crate::raft::log_store::to_log_id;
-    use crate::raft::types::{Entry, Vote};
-    use crate::storage::log::EntryId;
-
-    type Request = AppendEntriesRequest<TypeConfig>;
-    const FOLLOWER: u64 = 2;
-
-    struct Leader {
-        asks: mpsc::UnboundedSender<Request>,
-        requests: Requests<BoxStream<'static, Request>>,
-    }
-
-    impl Leader {
-        /// Returns a leader whose last `commits` commits were each closely followed by entries.
-        fn after(commits: u32) -> Self {
-            let (asks, mut asked) = mpsc::unbounded_channel();
-            let stream = stream::poll_fn(move |context| asked.poll_recv(context));
-            let requests = Requests {
-                stream: stream.boxed().fuse(),
-                forwarders: Forwarders::default(),
-                server: FOLLOWER,
-                pace: Pace::default(),
-                commit: None,
-            };
-            let mut leader = Self { asks, requests };
-            for _ in 0..commits {
-                leader.sends_at_once(0);
-                assert!(leader.sends_at_once(1));
-            }
-            leader
-        }
-
-        /// Submits a request with `entries` entries, and returns true if it is sent next and
-        /// without delay.
-        fn sends_at_once(&mut self, entries: usize) -> bool {
-            let log_id = to_log_id(EntryId { term: 1, index: 1 });
-            let payload = EntryPayload::Blank;
-            let request = Request {
-                vote: Vote::new_committed(1, 1),
-                prev_log_id: None,
-                leader_commit: None,
-                entries: vec![Entry { log_id, payload }; entries],
-            };
-            self.asks.send(request).unwrap();
-            let sent = tokio::task::coop::unconstrained(self.requests.next()).now_or_never();
-            sent.flatten()
-                .is_some_and(|sent| sent.entries.len() == entries)
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn commit_is_piggybacked_on_entries_after_a_streak() {
-        assert!(Leader::after(STREAK - 1).sends_at_once(0));
-        let mut leader = Leader::after(STREAK);
-        assert!(!leader.sends_at_once(0));
-        assert!(leader.sends_at_once(1));
-        sleep(COMMIT_WAIT * 2).await;
-        assert!(
-            leader.requests.next().now_or_never().is_none(),
-            "it is not sent as well"
-        );
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn commit_without_entries_is_sent_after_the_wait_and_resets_the_streak() {
-        let mut leader = Leader::after(STREAK);
-        let begun = Instant::now();
-        assert!(!leader.sends_at_once(0));
-        assert!(leader.requests.next().await.unwrap().entries.is_empty());
-        assert_eq!(begun.elapsed(), COMMIT_WAIT);
-        assert!(leader.sends_at_once(1) && leader.sends_at_once(0));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_commit_that_waits_is_sent_when_the_requests_end() {
-        let mut leader = Leader::after(STREAK);
-        assert!(!leader.sends_at_once(0));
-        drop(leader.asks);
-        assert!(leader.requests.next().now_or_never().flatten().is_some());
-        assert!(leader.requests.next().await.is_none());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn follower_that_forwards_writes_is_notified_of_commits_immediately() {
-        let mut leader = Leader::after(STREAK);
-        leader.requests.forwarders.on_write(FOLLOWER + 1);
-        assert!(!leader.sends_at_once(0) && leader.sends_at_once(1));
-        leader.requests.forwarders.on_write(FOLLOWER);
-        assert!(leader.sends_at_once(0));
     }
 }

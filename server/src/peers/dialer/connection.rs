@@ -161,6 +161,8 @@ pub(super) struct Connection {
     pub(super) writer: FrameWriter<WriteHalf>,
     /// Whether the address came from an earlier DNS lookup, and so may now belong to any machine.
     pub(super) is_remembered: bool,
+    /// The protocol version that the handshake has determined.
+    pub(super) version: u16,
 }
 
 /// Why a handshake has failed.
@@ -188,7 +190,8 @@ impl Target {
         lane: Lane,
         term: u64,
     ) -> Result<(Connection, PeerIdentity), DialError> {
-        let (mut connection, Welcome { host, .. }) = self.say_hello(lane, term).await?;
+        let (mut connection, Welcome { host, version }) = self.say_hello(lane, term).await?;
+        connection.version = version;
         if let Err(refusal) = self.check_host(host, None).await {
             let server = self.server;
             return Err(DialError {
@@ -325,6 +328,7 @@ pub(super) async fn connect(target: &Target, may_remember: bool) -> Result<Conne
                     reader,
                     writer,
                     is_remembered,
+                    version: VERSIONS.0,
                 });
             }
             Err(error) => {

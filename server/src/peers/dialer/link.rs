@@ -18,6 +18,7 @@ use std::task::{Context, Poll, Waker};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -493,6 +494,17 @@ impl Loan {
         })
     }
 
+    /// Queues a message that has no response, if the lane is open and has at least this protocol version.
+    pub(super) fn try_queue(&mut self, version: u16, kind: Kind, message: &impl Serialize) -> bool {
+        let queued = self.with(|lanes, slot| {
+            let connection = &mut slot.lent()?.connection;
+            let is_open = lanes.state.lock().state(self.id) == State::Open;
+            let may_queue = is_open && connection.version >= version;
+            Ok(may_queue && connection.writer.queue(kind, 0, message).is_ok())
+        });
+        queued.unwrap_or(false)
+    }
+
     /// Sends a message that has no response. If this is cancelled, the message is still sent.
     pub(super) async fn send(
         &mut self,
@@ -501,6 +513,11 @@ impl Loan {
         self.with(|_, slot| {
             queue(&mut slot.lent()?.connection.writer).map_err(|error| error.to_string())
         })?;
+        self.flush().await
+    }
+
+    /// Sends what is queued.
+    pub(super) async fn flush(&mut self) -> Result<(), PeerError> {
         self.until(|_, slot| Ok(slot.lent()?.connection.writer.is_empty().then_some(())))
             .await
     }

@@ -16,7 +16,7 @@ use super::link::{Link, Loan};
 use crate::peers::PeerError;
 use crate::peers::reports::LaneId;
 use crate::peers::traffic::PeerTraffic;
-use crate::peers::wire::{Frame, Kind};
+use crate::peers::wire::{Append, Frame, Kind};
 use crate::system::tasks;
 
 /// A request-response channel to one peer, with responses in request order.
@@ -105,6 +105,20 @@ impl RpcLane {
             calls.last_sent = call;
         }
         queued.inspect_err(|_| self.release())
+    }
+
+    /// Queues a request that gets no response, which [`Self::response`] or [`Self::flush`] sends. Returns false if the
+    /// connection is not ready, or leads to release 0.5.
+    pub(crate) fn try_queue_commit(&mut self, commit: &Append) -> bool {
+        let calls = self.calls();
+        calls.is_ok_and(|calls| calls.loan.try_queue(5, Kind::Commit, commit))
+    }
+
+    /// Sends the commits that are queued. A failure is left for the next request to handle. Cancel safe.
+    pub(crate) async fn flush(&mut self) {
+        if let Borrowing::Holding(calls) = &mut self.state {
+            calls.loan.flush().await.ok();
+        }
     }
 
     /// Returns the next response and its call number, which may belong to an abandoned call. Sends

@@ -184,16 +184,20 @@ async fn serve_appends<S: Service>(
             biased;
             Some((call, bytes, answer)) = answers.next(), if !answers.is_empty() => {
                 unanswered_bytes -= bytes;
-                reply(&mut inbound.writer, Kind::Appended, call, answer)?;
+                if let Some(call) = call {
+                    reply(&mut inbound.writer, Kind::Appended, call, answer)?;
+                }
             }
             frame = inbound.next(!has_room) => {
                 let Some(frame) = frame? else {
                     return Ok(());
                 };
-                if frame.kind != Kind::Append {
-                    return Err(frame.unexpected().into());
-                }
-                let (call, bytes) = (frame.call, frame.body.len());
+                let call = match frame.kind {
+                    Kind::Append => Some(frame.call),
+                    Kind::Commit => None,
+                    _ => return Err(frame.unexpected().into()),
+                };
+                let bytes = frame.body.len();
                 let append = Append::decode(frame.body)?;
                 unanswered_bytes += bytes;
                 // Opt out of tokio's cooperative budget, which could reorder the requests.

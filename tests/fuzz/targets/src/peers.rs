@@ -132,7 +132,7 @@ fn check_frame(frame: Frame) {
         Kind::Status => check::<ServerStatus>(&frame),
         Kind::Failed | Kind::ForwardEnded => check::<String>(&frame),
         Kind::Busy | Kind::SnapshotEnd => check::<()>(&frame),
-        Kind::Append => check_append(frame.body),
+        Kind::Append | Kind::Commit => check_append(frame.body),
         Kind::Appended => check::<Appended>(&frame),
         Kind::Vote | Kind::PreVote => check::<VoteAsked>(&frame),
         Kind::Voted => check::<Voted>(&frame),
