@@ -7,6 +7,7 @@ use quorate_state::{Command, Configuration};
 
 use super::*;
 use crate::membership::peer_admission::EnsembleView;
+use crate::raft::forwarding::Rejections;
 use crate::raft::read_index::confirm_leadership;
 use crate::replica::Witness;
 use crate::storage::memory::MemoryDisk;
@@ -73,9 +74,18 @@ async fn scene() {
             paths: vec!["/absent".to_owned(); paths],
             never_used_ms: 0,
         };
-        leader.propose_as_leader(term, reap, None).await.unwrap();
         index += 1;
-        applied(follower, index).await;
+        // After a stall of this process, the leader rejects writes until a heartbeat has renewed its lease.
+        loop {
+            let rejections = Arc::new(Rejections::default());
+            let on_rejection = Some(Arc::clone(&rejections) as _);
+            let proposed = leader.propose_as_leader(term, reap.clone(), on_rejection);
+            proposed.await.unwrap();
+            tokio::select! {
+                () = applied(follower, index) => break,
+                () = rejections.first() => assert_eq!(follower.term(), term),
+            }
+        }
         assert_eq!(follower.term(), term);
     }
     assert!(last_applied(leader) < index);
