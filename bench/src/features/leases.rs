@@ -76,10 +76,13 @@ async fn keep(channel: &Channel, count: u32, start: Instant, renewed: &Cell<u32>
                     let _ = requests.next().map(|request| stream.send(&request));
                 }
                 response = stream.next() => {
-                    let Ok(LeaseResponse { id, ttl, .. }) = response else {
-                        report_progress("a server has ended a keep-alive stream; opening another");
-                        sleep(RETRY).await;
-                        break;
+                    let LeaseResponse { id, ttl, .. } = match response {
+                        Ok(response) => response,
+                        Err(error) => {
+                            report_progress(&format!("a keep-alive stream has ended, opening another: {error:#}"));
+                            sleep(RETRY).await;
+                            break;
+                        }
                     };
                     lost.extend((ttl <= 0).then_some(id));
                     answered += 1;
