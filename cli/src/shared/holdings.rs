@@ -21,7 +21,10 @@ pub(crate) fn print(holdings: &Holdings, out: &mut dyn Write) -> io::Result<()> 
 
 /// The same without whose they are.
 pub(crate) fn print_contents(holdings: &Holdings, out: &mut dyn Write) -> io::Result<()> {
-    say!(out: "last zxid: {:#x}, written {}", holdings.zxid, When(holdings.written_ms));
+    let written = holdings
+        .written_ms
+        .map(|at| format!(", written {}", When(Some(at))));
+    say!(out: "last zxid: {:#x}{}", holdings.zxid, written.unwrap_or_default());
     say!(out: "{} znodes ({} ephemeral), open sessions: {}", holdings.znodes, holdings.ephemerals,
         holdings.sessions);
     if let Some(store) = holdings.store {

@@ -22,8 +22,8 @@ pub(super) fn describe(data_dir: &Path) -> String {
         Ok(census) => {
             let stored_mib = stored_bytes(census).div_ceil(1 << 20);
             format!(
-                "etcd's {} versions and {} leases will take about {stored_mib} MiB: give each server at least {} MiB of memory, \
-                 or {} MiB and {} MiB of disk so that its capacity is enforced and the data may double",
+                "etcd's {} versions and {} leases will take about {stored_mib} MiB: give each server at least {} MiB of memory; \
+                 for an enforced capacity in which the data may double, give it {} MiB of memory and {} MiB of disk",
                 census.versions,
                 census.leases,
                 2 * stored_mib + BASE_MIB,

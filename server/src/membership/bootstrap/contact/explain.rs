@@ -210,7 +210,7 @@ impl Situation<'_> {
         let own = format!("this server has {}", describe(&source));
         let to_join = match (source.origin.kind, self.applicant.migrated) {
             (Kind::ZooKeeper, _) => {
-                "start this server with --ignore-zookeeper-data, which leaves ZooKeeper's files unchanged"
+                "start this server with --ignore-zookeeper-data, which deletes none of ZooKeeper's files"
             }
             (_, Some(_)) => {
                 "stop this server, and move the directory member out of its data directory"
