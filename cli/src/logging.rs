@@ -30,7 +30,7 @@ use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 use self::file::LogFile;
 use crate::Failure;
 
-/// The part of the default filter for libraries. The Raft library logs every step at its info level, and every attempt to
+/// The filter for libraries, unless the level is `debug` or `trace`. The Raft library logs every step at its info level, and every attempt to
 /// reach a server that is down at its warn level. The recipes would report a lock's unexpected children whenever the console
 /// reads it.
 pub(crate) const FILTER_LIBRARIES: &str = "openraft=error,quorate_recipes=error";
@@ -92,21 +92,28 @@ pub(crate) fn filter(options: &Options) -> Result<EnvFilter, Failure> {
     let level = level
         .or_else(|| std::env::var(EnvFilter::DEFAULT_ENV).ok())
         .unwrap_or_default();
-    let default = format!("info,{FILTER_LIBRARIES}");
-    let filter = if level.trim().is_empty() {
-        &default
-    } else {
-        level.trim()
+    let filter = match level.trim() {
+        "" => "info",
+        filter => filter,
     };
     // A single word that is not a level is a valid filter for a module of that name.
     let is_word = filter.chars().all(char::is_alphabetic);
     if is_word && filter.parse::<LevelFilter>().is_err() && filter != "quorate" {
         say!(err: "warning: \"{filter}\" is not a log level, so only a module of that name will log: use error, warn, info, debug or trace");
     }
-    EnvFilter::try_new(filter).map_err(|error| {
+    EnvFilter::try_new(with_quiet_libraries(filter)).map_err(|error| {
         let filter = filter.escape_debug();
         failure!(Usage: "log level \"{filter}\": {error}: use error, warn, info, debug or trace")
     })
+}
+
+/// Applies [`FILTER_LIBRARIES`] at the levels `info` and `warn`. It comes first, so a directive for a library overrides it.
+fn with_quiet_libraries(filter: &str) -> String {
+    let mut levels = filter.split(',').map(str::parse::<LevelFilter>);
+    match levels.any(|level| matches!(level, Ok(LevelFilter::INFO | LevelFilter::WARN))) {
+        true => format!("{FILTER_LIBRARIES},{filter}"),
+        false => filter.to_owned(),
+    }
 }
 
 /// Installs the global logger; call it only once per process. Dropping the result flushes the

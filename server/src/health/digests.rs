@@ -20,6 +20,7 @@ use crate::raft::candidacy::Abstention;
 use crate::raft::timings::{ANSWER_PATIENCE, DIGEST_INTERVAL};
 use crate::replica::checkpoints::{Checkpoints, Digests};
 use crate::replica::outbox::OutOfService;
+use crate::system::log_limit::log_retry;
 use crate::system::ticks::tick;
 
 /// The number of checks without a write after which the latest states are compared.
@@ -290,7 +291,7 @@ async fn tell_of_digests(health: &Health, verdict: &Verdict, found: &mut Finding
                 digest,
             };
             if let Err(error) = health.peers.ask(server, request, ANSWER_PATIENCE).await {
-                tracing::warn!(server, %error, "cannot notify the server that its state differs; will retry");
+                log_retry!(warn, server, %error, "cannot notify the server that its state differs; will retry");
             }
         }
     }

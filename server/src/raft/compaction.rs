@@ -41,6 +41,7 @@ use crate::replica::outbox::OutOfService;
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotStore;
+use crate::system::log_limit::log_retry;
 use crate::system::tasks;
 
 /// When a snapshot is due, and how many to keep.
@@ -195,7 +196,7 @@ impl Compaction {
             match result {
                 Ok(()) => {}
                 Err(CompactError::Write(WriteError::Later(error))) => {
-                    tracing::error!(%error, "cannot write a snapshot now, so the log keeps growing");
+                    log_retry!(error, %error, "cannot write a snapshot now, so the log keeps growing");
                     let missing = disk_pressure::headroom(&self.log, &self.replica);
                     let has_shrunk = match self.rules.kept.filter(|_| error.is_no_space()) {
                         Some(kept) => self.shrink(kept, missing, true).await,
@@ -210,7 +211,8 @@ impl Compaction {
                     self.progress.request();
                 }
                 Err(CompactError::Write(error @ WriteError::Abandoned)) => {
-                    tracing::warn!(
+                    log_retry!(
+                        warn,
                         "{error}; retrying: if this repeats, add memory or use a faster disk"
                     );
                     stop.run_until_cancelled(tokio::time::sleep(NO_SPACE_PAUSE))

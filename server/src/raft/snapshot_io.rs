@@ -15,6 +15,7 @@ use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership
 use crate::storage::StorageError;
 use crate::storage::log::{EntryId, Log, LogState};
 use crate::storage::snapshots::{SnapshotFile, SnapshotInfo, SnapshotStore};
+use crate::system::log_limit::log_retry;
 use crate::system::memory::{DoesNotFit, release_free_pages};
 
 /// The state that a server starts from.
@@ -162,7 +163,7 @@ pub(crate) async fn newest_up_to(
     loop {
         match snapshots.newest_verified_up_to(index) {
             Err(error) if error.is_out_of_descriptors() => {
-                tracing::warn!(%error, "cannot open a snapshot: out of file descriptors; retrying");
+                log_retry!(warn, %error, "cannot open a snapshot: out of file descriptors; retrying");
                 tokio::time::sleep(super::timings::NO_SPACE_PAUSE).await;
             }
             newest => return newest?.map(describe).transpose(),

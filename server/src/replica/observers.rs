@@ -14,9 +14,13 @@ use super::{CommittedEntry, Replica};
 use crate::locks::observe::{Actor, Moment, Step};
 use crate::metrics::{Tally, Times, creates_sequential};
 use crate::security::audit::{Draft, Record};
+use crate::system::log_limit::LogLimit;
 
 /// After a command with more changes of locks, the index is updated immediately, so that a batch does not accumulate them.
 const DEFERRED_LOCK_FACTS_MAX: usize = 64;
+
+/// A subtree beyond its quota may be written to very often.
+static SOFT_QUOTA_WARNINGS: LogLimit = LogLimit::for_retries();
 
 /// Observes one batch of entries.
 pub(super) struct Observers<'a> {
@@ -171,9 +175,10 @@ impl<'a> Observers<'a> {
         if let Some(tracker) = tracker {
             locks.apply(tracker, self.lock_steps);
         }
-        // One line for the batch: a subtree beyond its quota may be written to very often.
-        if exceeding > 0 {
-            tracing::warn!(target: "quorate_server::replica", writes = exceeding, "a soft quota is exceeded");
+        if exceeding > 0
+            && let Some(left_out) = SOFT_QUOTA_WARNINGS.next()
+        {
+            tracing::warn!(target: "quorate_server::replica", writes = exceeding, left_out, "a soft quota is exceeded");
         }
         let took_us = self
             .replica

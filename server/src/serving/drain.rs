@@ -18,6 +18,7 @@ use crate::raft::candidacy::Abstention;
 use crate::replica::outbox::{Disconnect, Inner, Outbox};
 use crate::serving::node::Node;
 use crate::serving::room::Writes;
+use crate::system::log_limit::log_retry;
 
 /// The interval between checks for remaining and idle clients. It is short because a busy client
 /// pauses only briefly.
@@ -189,7 +190,7 @@ pub(crate) async fn run(server: Arc<Node>, stop: CancellationToken) {
         if is_draining && moving.is_leader_due() && server.consensus.role() == Role::Leader {
             tokio::select! {
                 result = server.leadership.transfer_to(None) => if let Err(why) = result {
-                    tracing::warn!(%why, "this server is draining but is still the leader");
+                    log_retry!(warn, %why, "this server is draining but is still the leader");
                 },
                 () = stop.cancelled() => return,
             }

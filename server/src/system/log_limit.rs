@@ -20,7 +20,7 @@ pub struct LogLimit {
     lines: Mutex<Lines>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Lines {
     since: Option<Instant>,
     written: u32,
@@ -29,17 +29,31 @@ struct Lines {
 
 impl Default for LogLimit {
     fn default() -> Self {
-        Self::new(LINES, WINDOW)
+        Self::for_clients()
     }
 }
 
 impl LogLimit {
+    /// The default, for lines that clients can cause.
+    pub const fn for_clients() -> Self {
+        Self::new(LINES, WINDOW)
+    }
+
+    /// For a failure that repeats with every retry until its cause is removed.
+    pub(crate) const fn for_retries() -> Self {
+        Self::new(2, Duration::from_secs(60))
+    }
+
     /// So many lines in each `window`.
-    pub fn new(lines_max: u32, window: Duration) -> Self {
+    pub const fn new(lines_max: u32, window: Duration) -> Self {
         Self {
             lines_max,
             window,
-            lines: Mutex::default(),
+            lines: Mutex::new(Lines {
+                since: None,
+                written: 0,
+                left_out: 0,
+            }),
         }
     }
 
@@ -63,6 +77,18 @@ impl LogLimit {
         Some(std::mem::take(&mut lines.left_out))
     }
 }
+
+/// Logs at `$level` within [`LogLimit::for_retries`]. Each call site has its own limit.
+macro_rules! log_retry {
+    ($level:ident, $($line:tt)+) => {{
+        use $crate::system::log_limit::LogLimit;
+        static LINES: LogLimit = LogLimit::for_retries();
+        if let Some(left_out) = LINES.next() {
+            tracing::$level!(left_out, $($line)+);
+        }
+    }};
+}
+pub(crate) use log_retry;
 
 #[cfg(test)]
 mod tests {
