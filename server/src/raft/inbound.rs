@@ -20,6 +20,7 @@ use crate::peers::{Incoming, ServiceError};
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::SnapshotReceiver;
+use crate::system::log_limit::log_retry;
 use crate::system::tasks;
 
 /// The longest that a heartbeat waits for disk writes that it does not name. It is below the shortest heartbeat interval.
@@ -107,7 +108,7 @@ impl Incoming for IncomingSnapshot {
                 ..self
             }),
             Err(error) => {
-                tracing::error!(%error, "cannot store a snapshot from the leader");
+                log_retry!(error, %error, "cannot store a snapshot from the leader");
                 on_failure(&error, &self.compaction, permit);
                 Err(failed(error))
             }
@@ -131,7 +132,7 @@ impl Incoming for IncomingSnapshot {
         let file = match blocking(move || receiver.finish()).await {
             Ok(file) => file,
             Err(error) => {
-                tracing::error!(%error, "cannot use a snapshot from the leader");
+                log_retry!(error, %error, "cannot use a snapshot from the leader");
                 on_failure(&error, &compaction, permit);
                 return Err(failed(error));
             }

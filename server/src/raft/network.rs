@@ -45,6 +45,7 @@ use crate::peers::{Lane, PeerError, Peers, RpcLane};
 use crate::storage::StorageError;
 use crate::storage::log::Log;
 use crate::storage::snapshots::check_blocks;
+use crate::system::log_limit::log_retry;
 
 /// Bytes of a snapshot file in one frame.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -404,7 +405,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 Ok(SnapshotResponse::new(translate::vote(taken.ballot)))
             }
             Err(SendError::Peer(error)) => {
-                tracing::warn!(%error, "cannot send a snapshot");
+                // The dialer logs when a peer becomes unreachable or refuses connections, and when it is back.
+                if matches!(error, PeerError::Lost { .. } | PeerError::Failed { .. }) {
+                    log_retry!(warn, %error, "cannot send a snapshot");
+                }
                 match error {
                     PeerError::Lost { .. } => Err(NetworkError::new(&error).into()),
                     _ => Err(Unreachable::new(&error).into()),
