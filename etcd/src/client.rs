@@ -1,12 +1,14 @@
 //! Just enough of a client for the command line: one connection, to etcd or to Quorate. Nothing is repeated.
 
-use std::io;
+mod deferred;
+
+use std::io::{self, Cursor};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use http::uri::{PathAndQuery, Uri};
@@ -15,7 +17,9 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_server::system::network::Stream;
 use quorate_server::system::network::tls::{ClientConfig, ServerName};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 use tonic::body::Body;
 use tonic::client::{Grpc, GrpcService};
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -23,6 +27,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 pub use tonic::{Code, Status};
 use tonic::{Request, Streaming};
 
+use self::deferred::Deferred;
 use crate::wire::{AuthenticateRequest, AuthenticateResponse, Format, Message};
 
 /// A server that is silent for so long is pinged, and has as long to answer. etcd allows one in five seconds.
@@ -76,7 +81,7 @@ impl Client {
             .map_err(io::Error::other)?;
         let tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
-        let mut stream = Stream::Tcp(tcp);
+        let stream = Stream::Tcp(tcp);
         if let Some((config, name)) = tls {
             let host = origin
                 .host()
@@ -88,9 +93,26 @@ impl Client {
                 .map_err(io::Error::other)?;
             let mut config = Arc::unwrap_or_clone(config);
             config.alpn_protocols = vec![b"h2".to_vec()];
-            stream = stream.connect_tls(Arc::new(config), name).await?;
+            let stream = stream.connect_tls(Arc::new(config), name).await?;
+            return Self::once_accepted(stream, origin).await;
         }
         Self::over(stream, origin).await
+    }
+
+    /// Waits for the server's first bytes. In TLS 1.3, the rejection of a client certificate arrives in their place, after
+    /// the handshake, and hyper would report only a closed channel.
+    async fn once_accepted(stream: Stream, origin: Uri) -> io::Result<Self> {
+        let (mut reader, writer) = stream.into_split();
+        let (hand_over, deferred) = oneshot::channel();
+        let client = Self::start(Deferred::Waiting(deferred), writer, origin).await;
+        let mut first = BytesMut::new();
+        if reader.read_buf(&mut first).await? == 0 {
+            let reason = "the server closed the connection";
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, reason));
+        }
+        // If the connection has ended, the first call fails.
+        let _ = hand_over.send(AsyncReadExt::chain(Cursor::new(first), reader));
+        client
     }
 
     /// On a connection to `origin` that somebody else has made.
@@ -100,6 +122,14 @@ impl Client {
     /// It has ended.
     pub async fn over(stream: Stream, origin: Uri) -> io::Result<Self> {
         let (reader, writer) = stream.into_split();
+        Self::start(reader, writer, origin).await
+    }
+
+    async fn start(
+        reader: impl AsyncRead + Unpin + Send + 'static,
+        writer: impl AsyncWrite + Unpin + Send + 'static,
+        origin: Uri,
+    ) -> io::Result<Self> {
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_client::{ConnectError, DialError, Error, Host, LoginFault, Outcome, Reason, TlsFault};
 
 use super::output::escaped;
+use crate::shared::client_certificate;
 use crate::{Exit, Failure};
 
 impl From<Error> for Failure {
@@ -125,25 +126,31 @@ pub(super) fn of_connecting(server: &str, error: &ConnectError) -> Failure {
     }
 }
 
+/// Describes the error in terms of the CLI's flags, if the server has rejected the client certificate or its absence.
+pub(super) fn of_client_certificate(error: &DialError) -> Option<&'static str> {
+    let DialError::Tls { fault, .. } = error else {
+        return None;
+    };
+    match fault {
+        TlsFault::ClientCertificateRefused { .. } => Some(client_certificate::rejection(true)),
+        TlsFault::ClientCertificateRequired => Some(client_certificate::rejection(false)),
+        _ => None,
+    }
+}
+
 /// Servers are there, and TLS is not agreed on.
 fn of_refusals(failures: &[(Host, Arc<DialError>)]) -> Failure {
-    let is_ours = |error: &DialError| {
-        use TlsFault::{ClientCertificateRefused, ClientCertificateRequired};
-        let DialError::Tls { fault, .. } = error else {
-            return false;
-        };
-        matches!(
-            fault,
-            ClientCertificateRefused { .. } | ClientCertificateRequired
-        )
-    };
+    let is_ours = |error: &DialError| of_client_certificate(error).is_some();
     let exit = match failures.iter().any(|(_, error)| is_ours(error)) {
         true => Exit::Denied,
         false => Exit::Unavailable,
     };
     let errors: Vec<String> = failures
         .iter()
-        .map(|(_, error)| error.to_string())
+        .map(|(host, error)| match of_client_certificate(error) {
+            Some(rejection) => format!("{host}: {rejection}"),
+            None => error.to_string(),
+        })
         .collect();
     Failure::new(exit, errors.join("; "))
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod admin_port;
 pub(crate) mod backups;
+pub(crate) mod client_certificate;
 pub(crate) mod files;
 pub(crate) mod history_source;
 pub(crate) mod holdings;

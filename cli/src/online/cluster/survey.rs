@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::member::{self, Member};
 use super::words::{Answer, Condition, Said, State};
 use crate::online::connection::Options;
+use crate::online::failure::of_client_certificate;
 use crate::online::verb::*;
 
 /// The timeout for name resolution, which runs alongside the queries. Those have their own timeout.
@@ -371,7 +372,7 @@ fn reason(error: &DialError) -> String {
         DialError::Resolve { source, .. } => format!("cannot resolve the host name: {source}"),
         DialError::Connect { source, .. } => format!("cannot connect: {source}"),
         DialError::Late { patience, .. } => format!("no response within {patience:?}"),
-        error => error.to_string(),
+        error => of_client_certificate(error).map_or_else(|| error.to_string(), str::to_owned),
     }
 }
 

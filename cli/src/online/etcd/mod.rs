@@ -9,12 +9,14 @@ use quorate_etcd::wire::{
     RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use quorate_server::locks::keys::{KeyLock, NODE_ELECTIONS, PYTHON_LOCKS, key_lock, queue_of};
+use quorate_server::system::network::tls::is_certificate_rejected;
 use quorate_state::kv::Keys;
 use tokio::time::timeout;
 
 use super::connection::{ETCD_SCHEME, Options};
 use super::output::escaped;
 use super::throttle::Wait;
+use crate::shared::client_certificate;
 use crate::{Exit, Failure};
 
 const PORT: u16 = 2379;
@@ -329,8 +331,17 @@ async fn connect(url: &str, options: &Options) -> Result<Client, Failure> {
     };
     let (host, port) = host_and_port(address);
     let address = format!("{host}:{}", port.unwrap_or(PORT));
-    let connected = Client::connect(&address, tls.map(|tls| tls.for_rustls())).await;
-    let mut client = connected.map_err(|error| Failure::new(Exit::Unavailable, error))?;
+    let tls = tls.map(|tls| tls.for_rustls());
+    let has_certificate = tls
+        .as_ref()
+        .is_some_and(|(config, _)| config.client_auth_cert_resolver.has_certs());
+    let mut client = match Client::connect(&address, tls).await {
+        Ok(client) => client,
+        Err(error) if is_certificate_rejected(&error) => {
+            bail!(Denied: "{url}: {}", client_certificate::rejection(has_certificate))
+        }
+        Err(error) => return Err(Failure::new(Exit::Unavailable, error)),
+    };
     if let Some((_, proof)) = options
         .auth
         .iter()

@@ -404,6 +404,18 @@ fn refused(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::E
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the remote side rejected this server's certificate ({0:?}): see its log for the reason")]
+struct CertificateRejected(AlertDescription);
+
+/// Returns true if the remote side has rejected this side's certificate, or the lack of one.
+pub fn is_certificate_rejected(error: &io::Error) -> bool {
+    let cause = error.get_ref();
+    cause
+        .and_then(|it| it.downcast_ref::<CertificateRejected>())
+        .is_some()
+}
+
 /// Like [`refused`], for an error from rustls.
 fn disagreement(error: rustls::Error) -> io::Error {
     match error {
@@ -411,9 +423,9 @@ fn disagreement(error: rustls::Error) -> io::Error {
         rustls::Error::NoCertificatesPresented => refused(
             "the remote side presented no certificate: it has none, or none issued by a CA in the trust store",
         ),
-        rustls::Error::AlertReceived(alert) if is_about_certificate(alert) => refused(format!(
-            "the remote side rejected this server's certificate ({alert:?}): see its log for the reason"
-        )),
+        rustls::Error::AlertReceived(alert) if is_about_certificate(alert) => {
+            refused(CertificateRejected(alert))
+        }
         error => match quorate_certificates::take(&error) {
             Some(refusal) => refused(refusal),
             None => refused(error),
@@ -427,6 +439,7 @@ fn is_about_certificate(alert: AlertDescription) -> bool {
     matches!(
         alert,
         Alert::BadCertificate
+            | Alert::CertificateRequired
             | Alert::UnsupportedCertificate
             | Alert::CertificateRevoked
             | Alert::CertificateExpired
