@@ -224,7 +224,8 @@ impl Cluster {
                  empty it with `quorate set-aside`, and start it again"
             )),
             Verdict::Stranger => Err(format!(
-                "a server of another ensemble responds at the address of server {server}: {}",
+                "a server of another ensemble responds at the address of server {server}: {}; correct the address if it is \
+                 wrong; {TWO_ENSEMBLES}",
                 describe_server(&response.status)
             )),
             _ => Ok(response.status),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_state::Action;
 use tokio::time::{Instant, sleep};
 
+use super::bootstrap::contact::formation::TWO_ENSEMBLES;
 use super::capacity::Objection;
 use super::from_server_lines::Survey;
 use super::plan::ReconfigError;
@@ -283,6 +284,9 @@ impl Cluster {
                 let is_heard = self
                     .contact
                     .hears(server, &self.raft.view(), Instant::now());
+                if let Some(mismatch) = self.peers.mismatch(server).filter(|_| !is_heard) {
+                    return mismatch;
+                }
                 match self.raft.logs().lag(server) {
                     Some(entries) if is_heard => {
                         format!("server {server} is catching up, {entries} entries behind")
@@ -332,6 +336,14 @@ impl Cluster {
             reported,
             matched,
         });
+    }
+
+    /// On the leader: whether the membership cannot change because a listed server has another ensemble's data.
+    pub(crate) fn is_blocked_by_other_ensemble(&self) -> bool {
+        let pending = self.pending.lock();
+        pending
+            .as_ref()
+            .is_some_and(|it| it.reason.contains(TWO_ENSEMBLES))
     }
 
     /// On the leader: for how long a membership change has made no progress, and why, if that is too long.

@@ -244,6 +244,12 @@ impl Peers {
         RpcLane::new(self.learn(server), lane.into(), Some(check))
     }
 
+    /// Describes the last failure to reach `server`, if another server or another ensemble's responded at its address.
+    pub(crate) fn mismatch(&self, server: u64) -> Option<String> {
+        let link = Arc::clone(&self.known.lock().get(&server)?.link);
+        link.target().mismatch()
+    }
+
     /// Opens a connection for one snapshot.
     ///
     /// # Errors

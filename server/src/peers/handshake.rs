@@ -153,6 +153,24 @@ impl Refusal {
         }
     }
 
+    /// Refuses a connection that was meant for server `expected` of the ensemble `cluster`, but has reached `found`.
+    pub(super) fn for_wrong_server(cluster: u64, expected: u64, found: PeerIdentity) -> Self {
+        let (server, theirs) = (found.server, found.cluster);
+        let reason = match theirs == cluster {
+            true => format!(
+                "server {server} responded at the address of server {expected}: check the addresses"
+            ),
+            false => format!(
+                "the server at the address of server {expected} has data of another ensemble: it is server {server} of \
+                 ensemble {theirs:016x}, and was contacted by ensemble {cluster:016x}; if it should join ensemble \
+                 {cluster:016x} without its data, stop it, empty it with `quorate set-aside`, and start it with myid \
+                 {expected} and that ensemble's server.N lines; otherwise correct or remove that ensemble's line for \
+                 server {expected}"
+            ),
+        };
+        Self::new(RefusalCode::WrongServer, reason)
+    }
+
     /// Refuses a server that supports only the protocol versions from `oldest` to `newest`.
     pub(super) fn for_versions(server: u64, (oldest, newest): (u16, u16)) -> Self {
         let reason = format!(

@@ -7,6 +7,7 @@ use super::room::Writes;
 use crate::health::FULL;
 use crate::health::stalls::{SLOW, STALLED};
 use crate::health::{Check, Facts};
+use crate::membership::bootstrap::contact::formation::TWO_ENSEMBLES;
 
 /// Elections take a fifth of that. During one nobody should take a server out of service.
 const LEADER_PATIENCE: Duration = Duration::from_secs(2);
@@ -77,6 +78,9 @@ fn cannot_write(server: &Node) -> Option<String> {
             Some(format!("{FULL}: free some space; the server resumes automatically"))
         }
         None if readiness.is_stalled() => Some(STALLED.to_owned()),
+        None if server.membership.is_blocked_by_other_ensemble() => Some(format!(
+            "this server and others in its server.N lines have data of different ensembles, which its log names: {TWO_ENSEMBLES}"
+        )),
         None if server.membership.others_could_be_an_ensemble() => Some(
             "the server.N lines list servers that have not joined yet: the server's log shows what it is waiting for"
                 .to_owned(),

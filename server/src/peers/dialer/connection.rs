@@ -55,7 +55,14 @@ pub(crate) struct Target {
     /// The address that worked last, which is tried first.
     reached_at: Mutex<Option<String>>,
     /// The last logged failure, or `None` while the peer is reachable.
-    trouble: Mutex<Option<String>>,
+    trouble: Mutex<Option<Trouble>>,
+}
+
+#[derive(Debug)]
+struct Trouble {
+    text: String,
+    /// The process at the peer's address is another server, or belongs to another ensemble.
+    is_other_server: bool,
 }
 
 impl Target {
@@ -135,7 +142,7 @@ impl Target {
     fn on_trouble(&self, error: &PeerError) {
         let text = error.to_string();
         let mut trouble = self.trouble.lock();
-        if trouble.as_ref() == Some(&text) {
+        if trouble.as_ref().is_some_and(|last| last.text == text) {
             return;
         }
         match error {
@@ -144,7 +151,19 @@ impl Target {
             }
             _ => tracing::info!(server = self.server, "{text}"),
         }
-        *trouble = Some(text);
+        let is_other_server = matches!(error, PeerError::Refused { refusal, .. }
+            if matches!(refusal.code, RefusalCode::Cluster | RefusalCode::WrongServer));
+        *trouble = Some(Trouble {
+            text,
+            is_other_server,
+        });
+    }
+
+    /// Describes the last failure, if it was that another server responded.
+    pub(super) fn mismatch(&self) -> Option<String> {
+        let trouble = self.trouble.lock();
+        let mismatch = trouble.as_ref().filter(|it| it.is_other_server);
+        mismatch.map(|it| it.text.clone())
     }
 
     pub(super) fn on_reached(&self) {
@@ -262,11 +281,8 @@ impl Target {
         check: Option<&dyn HostCheck>,
     ) -> Result<(), Refusal> {
         if host.server != self.server {
-            let reason = format!(
-                "server {} responded at the address of server {}: check the addresses",
-                host.server, self.server
-            );
-            return Err(Refusal::new(RefusalCode::WrongServer, reason));
+            let cluster = self.policy.own_identity().unwrap_or(host).cluster;
+            return Err(Refusal::for_wrong_server(cluster, self.server, host));
         }
         if let Some(check) = check {
             check.check(host).await?;
