@@ -26,6 +26,7 @@ pub(crate) use self::handler::{Handler, Messages, Streams};
 pub(crate) use self::method::{Login, Method, Rate};
 use crate::budget::{Charge, SMALL_BYTES};
 use crate::errors::{self, failed, limited, refused};
+use crate::limits;
 use crate::outgoing::{BUFFERED_BYTES_MAX, Outgoing};
 use crate::wire::{Acknowledgement, Encoding, Format, ResponseHeader, Shape, TxnRequest};
 
@@ -148,6 +149,17 @@ impl Call {
         self.request_bytes_max + MESSAGE_OVERHEAD_BYTES
     }
 
+    /// Logs that a request of `bytes` is refused for its size.
+    pub(crate) fn log_too_large(&self, bytes: usize) {
+        let limit = match self.request_bytes_max == self.api().options().request_bytes_max {
+            true => &limits::REQUEST,
+            false => &limits::IMPORT,
+        };
+        limit
+            .exceeded(bytes, self.request_bytes_max)
+            .log(self.peer.address);
+    }
+
     /// Rejects a request of this size if the caller lacks the method's [`Login`].
     pub(crate) async fn authorize_size(&self, bytes: usize) -> Result<(), Status> {
         self.check_if_large(bytes, |store| self.check_login(store))
@@ -256,7 +268,11 @@ impl Call {
         // The defaults are within the fixed limit.
         let by_limits = 2 * self.request_bytes_max
             + 3 * self.api().options().txn_ops_max * DECODED_BYTES_PER_OP;
-        if decoded_bytes > DECODED_BYTES_MAX.max(by_limits) {
+        let bytes_max = DECODED_BYTES_MAX.max(by_limits);
+        if decoded_bytes > bytes_max {
+            limits::DECODED
+                .exceeded(decoded_bytes, bytes_max)
+                .log(self.peer.address);
             return Err(match TypeId::of::<Q>() == TypeId::of::<TxnRequest>() {
                 true => refused(kv::Error::TooManyOps),
                 false => errors::too_large(),

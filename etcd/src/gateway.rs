@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use crate::budget::Charge;
 use crate::call::{Call, Method, Peer};
+use crate::limits;
 use crate::outgoing::{self, BUFFERED_BYTES_MAX, Framing, PIECE_BYTES};
 use crate::services;
 use crate::wire::{Format, first_json_object};
@@ -169,6 +170,7 @@ async fn answered(
 /// Allocates and charges only as the bytes arrive.
 async fn read(call: &Call, mut body: Body) -> Result<(Bytes, Charge), Status> {
     let (mut whole, mut charge) = (Vec::new(), call.charge(0)?);
+    let announced = usize::try_from(hyper::body::Body::size_hint(&body).lower()).ok();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             Status::invalid_argument(format!("cannot read the request body: {}", error.message()))
@@ -176,6 +178,10 @@ async fn read(call: &Call, mut body: Body) -> Result<(Bytes, Charge), Status> {
         let part = frame.into_data().unwrap_or_default();
         let bytes_max = json_bytes_max(call);
         if whole.len() + part.len() > bytes_max {
+            let size = announced.unwrap_or(0).max(whole.len() + part.len());
+            limits::JSON
+                .exceeded(size, bytes_max)
+                .log(call.peer.address);
             return Err(Status::resource_exhausted(format!(
                 "the request body exceeds {bytes_max} bytes"
             )));

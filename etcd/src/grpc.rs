@@ -18,8 +18,8 @@ use tonic::body::Body;
 
 use crate::call::{Call, Peer};
 use crate::outgoing::{self, Framing};
-use crate::services;
 use crate::wire::Format;
+use crate::{limits, services};
 
 /// A flag for compression, and the length.
 const PREFIX_BYTES: usize = 5;
@@ -88,6 +88,9 @@ async fn decompress(call: Call, message: Bytes) -> Result<Bytes, Status> {
         let read = read
             .map_err(|error| Status::internal(format!("cannot decompress the request: {error}")))?;
         if whole.len() > call.message_bytes_max() {
+            limits::DECOMPRESSED
+                .exceeded(whole.len(), call.message_bytes_max())
+                .log(call.peer.address);
             return Err(Status::resource_exhausted(format!(
                 "the decompressed request message exceeds {} bytes",
                 call.message_bytes_max()
@@ -129,6 +132,7 @@ impl Reader {
         };
         let bytes_max = self.call.message_bytes_max();
         if length > bytes_max {
+            self.call.log_too_large(length);
             return Err(Status::resource_exhausted(format!(
                 "the request message has {length} bytes, and the limit is {bytes_max} bytes"
             )));

@@ -20,6 +20,7 @@ mod gateway;
 mod grpc;
 mod heads;
 mod http2;
+mod limits;
 mod outgoing;
 mod pages;
 pub mod port;

@@ -27,6 +27,7 @@ use quorate_server::raft::Role;
 use quorate_server::replica::outbox::Disconnect;
 use quorate_server::serving::kv_client::KvClient;
 use quorate_server::serving::node::Node;
+use quorate_server::system::excess::log_failed_accept;
 use quorate_server::system::log_limit::LogLimit;
 use quorate_server::system::network::tls::PlainClients;
 use quorate_server::system::network::unix::Acceptor;
@@ -45,10 +46,12 @@ use crate::authority::{AnyAuthority, PREFACE};
 use crate::call::{Api, Peer};
 use crate::heads::{Buffered, ChargedReader};
 use crate::turns::Turns;
-use crate::{cors, gateway, grpc, http2, pages, websocket};
+use crate::{cors, gateway, grpc, http2, limits, pages, websocket};
 
 /// How long a connection with HTTP/1.1 may be without a request.
 const IDLE: Duration = Duration::from_secs(300);
+/// The size limit for the line and headers of an HTTP/1.1 request, which is hyper's default.
+const HEAD_BYTES_MAX: usize = 408 << 10;
 /// How long answers may take to leave when a connection is to end.
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
 /// How often it is looked whether clients are to go elsewhere, and how long accepting pauses after a failure.
@@ -231,7 +234,7 @@ async fn accept(listener: &Acceptor) -> (Stream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
-            Err(error) => tracing::debug!(%error, "cannot accept a connection on the etcd port"),
+            Err(error) => log_failed_accept("etcd", &error),
         }
         sleep(LOOK).await;
     }
@@ -466,6 +469,7 @@ async fn serve_http1(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE);
     builder.keep_alive(scope == Scope::Calls);
+    builder.max_buf_size(HEAD_BYTES_MAX);
     // Otherwise hyper copies the chunks for a TLS socket into a buffer that is not charged to the budget, and never shrinks.
     builder.writev(true);
     let mut connection = pin!(
@@ -480,6 +484,11 @@ async fn serve_http1(
             connection.await
         }
     };
+    if ended.as_ref().is_err_and(hyper::Error::is_parse_too_large) {
+        limits::HEAD
+            .exceeded(None, HEAD_BYTES_MAX)
+            .log(peer.address);
+    }
     ended.map_err(io::Error::other)?;
     let upgrade = upgrade.lock().take();
     match upgrade {

@@ -16,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::CapacityError;
 use tokio_tungstenite::tungstenite::protocol::frame::Frame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
@@ -25,6 +26,7 @@ use tonic::body::Body;
 
 use crate::budget::Charge;
 use crate::call::{Call, Messages, Method, Peer};
+use crate::limits;
 use crate::outgoing::{self, Framing, Outgoing};
 use crate::wire::Format;
 use crate::{cors, gateway};
@@ -134,9 +136,17 @@ impl Upgrade {
         });
         let requests = stream::poll_fn(move |context| received.poll_recv(context));
         let requests = requests.take(if method.streams() { usize::MAX } else { 1 });
-        let leave = call.peer.leave.clone();
+        let (leave, address) = (call.peer.leave.clone(), call.peer.address);
+        let failed = |error: Error| {
+            if let Error::Capacity(CapacityError::MessageTooLong { size, max_size }) = error {
+                limits::WEBSOCKET_MESSAGE
+                    .exceeded(size, max_size)
+                    .log(address);
+            }
+            io::Error::other(error)
+        };
         let ended = tokio::select! {
-            received = &mut receiving => return received.map_err(|error: Error| io::Error::other(error)),
+            received = &mut receiving => return received.map_err(failed),
             sent = respond(call, method, requests.boxed(), &mut sink) => sent,
             () = leave.cancelled(), if !method.streams() => Ok(()),
         };

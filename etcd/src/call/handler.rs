@@ -84,6 +84,7 @@ impl Handler {
                 let (request, _request_charge) = call.decode::<Q>(request)?;
                 call.request_bytes = request.encoded_len();
                 if size(&request) > call.request_bytes_max {
+                    call.log_too_large(size(&request));
                     return Err(errors::too_large());
                 }
                 let response = answer(call.clone(), request).await?;

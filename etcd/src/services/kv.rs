@@ -12,6 +12,7 @@ use tonic::{Code, Status};
 
 use crate::call::Call;
 use crate::errors::{etcd, refused};
+use crate::limits;
 use crate::wire::{self, *};
 
 pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse, Status> {
@@ -106,13 +107,34 @@ pub(super) async fn compact(
     call.while_served(freed).await
 }
 
+/// What `etcd.txnOpsMax` limits: a transaction's longest list, plus the count of its largest nested transaction.
+fn counted_ops(op: &Op) -> usize {
+    let Op::Txn(txn) = op else {
+        return 0;
+    };
+    let longest = txn
+        .compare
+        .len()
+        .max(txn.success.len())
+        .max(txn.failure.len());
+    let nested = txn.success.iter().chain(&txn.failure).map(counted_ops);
+    longest + nested.max().unwrap_or(0)
+}
+
 async fn run(
     call: &Call,
     op: Op,
     is_serializable: bool,
 ) -> Result<(Option<ResponseHeader>, ResponseOp), Status> {
-    op.validate_with(call.api().options().txn_ops_max)
-        .map_err(refused)?;
+    let ops_max = call.api().options().txn_ops_max;
+    if let Err(error) = op.validate_with(ops_max) {
+        if error == Error::TooManyOps {
+            limits::TXN_OPS
+                .exceeded(counted_ops(&op), ops_max)
+                .log(call.peer.address);
+        }
+        return Err(refused(error));
+    }
     let (answer, _charge) = if op.is_read() {
         call.admit_read(Some(&op)).await?;
         if !is_serializable {

@@ -12,6 +12,7 @@ use quorate_state::kv::{Event, Keys, Store};
 use tokio::sync::Notify;
 
 use super::index::Index;
+use crate::limits;
 
 /// On one server. A watch counts once more for each [`WATCH_BYTES`] of its keys.
 const WATCHES_MAX: usize = 1_000_000;
@@ -214,6 +215,9 @@ impl Table {
             self.skip_to(revision);
         }
         if self.count + weight(keys) > WATCHES_MAX {
+            limits::WATCHES
+                .exceeded(self.count + weight(keys), WATCHES_MAX)
+                .log(None);
             return None;
         }
         self.count += weight(keys);

@@ -24,6 +24,7 @@ use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::system::excess::{FIXED, Limit, log_failed_accept};
 use crate::system::log_limit::LogLimit;
 use crate::system::network::tls::{TlsSocket, is_refusal};
 use crate::system::network::{Listener, Stream, SystemNetwork, listen_at};
@@ -38,6 +39,17 @@ const HEAD_BYTES_MAX: usize = 32 * 1024;
 const STOP_PATIENCE: Duration = Duration::from_secs(1);
 /// How long accepting pauses when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+static CONNECTIONS: Limit = Limit::new(
+    "too many connections",
+    "on the admin or metrics port",
+    FIXED,
+);
+static HEAD: Limit = Limit::new(
+    "the request to the admin or metrics port has too many or too large headers",
+    "bytes",
+    FIXED,
+);
 /// The listen backlog.
 const BACKLOG: u32 = 128;
 /// How often to retry a port that another program is using.
@@ -141,13 +153,16 @@ pub(crate) async fn serve_with(
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::debug!(%error, "cannot accept an HTTP connection");
+                log_failed_accept("admin or metrics", &error);
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
         open.retain(|connection| connection.transfers.strong_count() > 0);
         if open.len() >= CONNECTIONS_MAX {
+            CONNECTIONS
+                .exceeded(open.len() + 1, CONNECTIONS_MAX)
+                .log(address.ip());
             match open.iter().position(Open::makes_room) {
                 Some(oldest) => {
                     if let Some(oldest) = open.remove(oldest) {
@@ -219,6 +234,9 @@ async fn converse(
     let Err(error) = ended else {
         return;
     };
+    if error.is_parse_too_large() {
+        return HEAD.exceeded(None, HEAD_BYTES_MAX).log(address.ip());
+    }
     let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());
     match cause.filter(|cause| is_refusal(cause)) {
         Some(cause) => {

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::config::Config;
 use crate::security::tls::Credentials;
-use crate::system::log_limit::LogLimit;
+use crate::system::excess::log_failed_accept;
 use crate::system::network::tls::PlainClients;
 use crate::system::network::{Listener, Network, ReadHalf, Stream, WriteHalf, listen_at};
 
@@ -41,7 +41,6 @@ pub(crate) struct ClientSockets {
     credentials: Option<Arc<Credentials>>,
     /// Clients may speak TLS on the plain port as well.
     is_unified: bool,
-    failures: LogLimit,
 }
 
 impl ClientSockets {
@@ -61,7 +60,6 @@ impl ClientSockets {
             secure: config.tls.secure_client_address.map(open).transpose()?,
             credentials,
             is_unified: config.tls.client_port_unification,
-            failures: LogLimit::default(),
         })
     }
 
@@ -72,7 +70,6 @@ impl ClientSockets {
             secure: None,
             credentials: None,
             is_unified: false,
-            failures: LogLimit::default(),
         }
     }
 
@@ -121,9 +118,7 @@ impl ClientSockets {
             match accepted {
                 Ok((stream, peer)) => return NewConnection::new(stream, peer),
                 Err(error) => {
-                    if let Some(left_out) = self.failures.next() {
-                        tracing::warn!(%error, left_out, "cannot accept a client connection");
-                    }
+                    log_failed_accept("client", &error);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

@@ -29,6 +29,7 @@ use super::wire::{
 };
 use super::{Links, PeerPolicy, Peers, Service};
 use crate::security::tls::PeerTls;
+use crate::system::excess::{FIXED, Limit, log_failed_accept};
 use crate::system::log_limit::LogLimit;
 use crate::system::network::unix::Acceptor;
 use crate::system::network::{ReadHalf, Stream, WriteHalf, tls};
@@ -47,6 +48,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The protocol versions of the releases that send a [`Kind::Probe`] without a checksum, or a
 /// [`Rejoin`] without `run`.
 const FIRST_VERSIONS: (u16, u16) = (1, 1);
+
+static CONNECTIONS: Limit = Limit::new("too many connections", "on the peer port", FIXED);
+static MESSAGE: Limit = Limit::new("a message on the peer port is too large", "bytes", FIXED);
 
 type Reader = FrameReader<ReadHalf>;
 type Writer = FrameWriter<WriteHalf>;
@@ -150,7 +154,7 @@ impl<S: Service> PeerPort<S> {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::debug!(%error, "cannot accept a peer connection");
+                    log_failed_accept("peer", &error);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -158,13 +162,9 @@ impl<S: Service> PeerPort<S> {
             let permit = match Arc::clone(&room).try_acquire_owned() {
                 Ok(permit) => permit,
                 Err(TryAcquireError::NoPermits | TryAcquireError::Closed) => {
-                    if let Some(left_out) = self.refusals.next() {
-                        tracing::warn!(
-                            %address,
-                            left_out,
-                            "too many connections from peers: one was closed"
-                        );
-                    }
+                    CONNECTIONS
+                        .exceeded(CONNECTIONS_MAX + 1, CONNECTIONS_MAX)
+                        .log(address.ip());
                     continue;
                 }
             };
@@ -184,9 +184,15 @@ impl<S: Service> PeerPort<S> {
     }
 
     /// Logs why a connection ended. Most causes are logged at debug level, because the dialler
-    /// reports them and retries. A TLS rejection is a warning, because the dialler does not learn
-    /// the reason.
+    /// reports them and retries. A TLS rejection or an oversized message is a warning, because the
+    /// dialler does not learn the reason.
     fn on_ended(&self, address: SocketAddr, error: &Ended) {
+        if let Ended::Connection(error) = error
+            && let Some(cause) = error.get_ref()
+            && let Some(&WireError::TooLong { length, limit }) = cause.downcast_ref::<WireError>()
+        {
+            return MESSAGE.exceeded(length, limit).log(address.ip());
+        }
         let is_refusal = self.tls.is_some()
             && matches!(error, Ended::Connection(error) if tls::is_refusal(error));
         match is_refusal.then(|| self.refusals.next()).flatten() {
@@ -417,12 +423,7 @@ impl<S: Service> PeerPort<S> {
             return Err(starting());
         };
         if hello.to != me.server {
-            let reason = format!(
-                "server {} expected server {} at this address, but this is server {}: check the \
-                 addresses",
-                hello.from.server, hello.to, me.server
-            );
-            return Err(Refusal::new(RefusalCode::WrongServer, reason));
+            return Err(Refusal::for_wrong_server(hello.from.cluster, hello.to, me));
         }
         self.policy.admit(hello.from)?;
         if self.service.get().is_none() {

@@ -12,6 +12,13 @@ use quorate_state::{OpError, Reader};
 use super::Replica;
 use super::outbox::{Disconnect, LocalRequest, Outbox};
 use super::responder::response_bytes;
+use crate::system::excess::Limit;
+
+pub(super) static OVERFLOW: Limit = Limit::new(
+    "the client is not reading its responses",
+    "bytes are unread beyond the budget of all clients",
+    "derived from this server's memory",
+);
 
 impl Replica {
     pub(super) fn overflow_bytes_max(&self) -> usize {
@@ -72,6 +79,7 @@ impl Replica {
             if total <= bytes_max - bytes_max / 4 {
                 return;
             }
+            outbox.lock().excess = Some(OVERFLOW.exceeded(total, bytes_max));
             outbox.cut(Disconnect::SlowReader);
             total -= bytes;
         }

@@ -14,6 +14,7 @@ use bytes::BytesMut;
 use quorate_protocol::{Acl, Zxid};
 use quorate_state::{ConnectionMap, Event};
 
+use super::overflow::OVERFLOW;
 use crate::replica::outbox::{Disconnect, End, Inner, encode_event};
 
 /// The undelivered events of each connection.
@@ -109,6 +110,7 @@ impl PendingEvents {
                 self.bytes_given += inner.push_encoded_event(&event.encoded) as u64;
             }
             if inner.overflow() > overflow_bytes_max {
+                inner.excess = Some(OVERFLOW.exceeded(inner.overflow(), overflow_bytes_max));
                 inner.end_with(End::AtOnce(Disconnect::SlowReader));
             }
         }

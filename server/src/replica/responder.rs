@@ -19,6 +19,7 @@ use crate::metrics::Tally;
 use crate::replica::outbox::{
     Disconnect, End, Inner, LocalReply, LocalRequest, OpenSession, PendingReply, SMALL_REPLY_BYTES,
 };
+use crate::system::excess::{FIXED, Limit};
 use crate::traffic::targets::paths_of_query;
 
 /// The maximum number of paths that one connection may watch. At about 300 bytes each, that is a third of a gigabyte. A
@@ -28,6 +29,13 @@ const WATCHES_PER_CONNECTION_MAX: usize = 1_000_000;
 /// The maximum total length of those paths: 100 bytes each, more than a typical path. The limit is needed because any
 /// string can be watched, even one of a megabyte.
 const WATCHED_BYTES_PER_CONNECTION_MAX: usize = 100 * WATCHES_PER_CONNECTION_MAX;
+
+static WATCHES: Limit = Limit::new("too many watches", "paths on one connection", FIXED);
+static WATCHED_BYTES: Limit = Limit::new(
+    "too many watches",
+    "bytes of paths on one connection",
+    FIXED,
+);
 
 /// The locked data from which one connection's responses are built.
 pub(super) struct Responder<'a> {
@@ -163,6 +171,15 @@ impl Responder<'_> {
             && (watches.count_of(self.number) >= WATCHES_PER_CONNECTION_MAX
                 || watches.path_bytes_of(self.number) >= WATCHED_BYTES_PER_CONNECTION_MAX)
         {
+            inner.excess = Some(match watches.count_of(self.number) {
+                count if count >= WATCHES_PER_CONNECTION_MAX => {
+                    WATCHES.exceeded(count + 1, WATCHES_PER_CONNECTION_MAX)
+                }
+                _ => WATCHED_BYTES.exceeded(
+                    watches.path_bytes_of(self.number),
+                    WATCHED_BYTES_PER_CONNECTION_MAX,
+                ),
+            });
             inner.end_with(End::AtOnce(Disconnect::TooManyWatches));
             return 0;
         }

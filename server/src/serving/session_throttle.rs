@@ -6,9 +6,17 @@
 
 use parking_lot::Mutex;
 
+use super::memory::in_memory;
 use crate::config::SessionRate;
+use crate::system::excess::Limit;
 
 const MILLION: u32 = 1_000_000;
+
+static BURST: Limit = Limit::new(
+    "too many new sessions",
+    "in a burst",
+    "connection_throttle_tokens, refilled by connection_throttle_fill_count",
+);
 
 #[derive(Debug)]
 pub struct SessionThrottle(Option<Mutex<Bucket>>);
@@ -41,7 +49,13 @@ impl SessionThrottle {
         let Some(bucket) = &self.0 else {
             return true;
         };
-        bucket.lock().admits(is_new, now_ms, chance)
+        let mut bucket = bucket.lock();
+        let is_admitted = bucket.admits(is_new, now_ms, chance);
+        if !is_admitted {
+            let sessions_max = bucket.rate.tokens / bucket.rate.new_weight.max(1);
+            BURST.exceeded(None, in_memory(sessions_max)).log(None);
+        }
+        is_admitted
     }
 
     /// Returns the probability that a client is rejected at random.

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
-use super::memory::CONNECTIONS_ALWAYS_ADMITTED;
+use super::memory::{CONNECTIONS_ALWAYS_ADMITTED, in_memory};
 use crate::config::Config;
-use crate::system::log_limit::LogLimit;
+use crate::system::excess::{Excess, Limit};
 
 /// Of the file descriptors a process may have, these are left to the log, snapshots and the rest: a
 /// quarter, within these bounds. Without a descriptor for its next segment the log takes no writes.
@@ -18,14 +18,25 @@ const DESCRIPTORS_KEPT_MAX: u64 = 1024;
 /// And these more for the lanes to and from each peer.
 const DESCRIPTORS_PER_PEER: u64 = 6;
 
+const TOO_MANY: &str = "too many connections";
+static PER_ADDRESS: Limit = Limit::new(TOO_MANY, "from this address", "maxClientCnxns");
+static TOTAL: Limit = Limit::new(TOO_MANY, "in total", "maxCnxns");
+static OPEN_FILES: Limit = Limit::new(TOO_MANY, "in total", "derived from ulimit -n");
+static LOW_MEMORY: Limit = Limit::new(
+    TOO_MANY,
+    "in total",
+    "until this server has free memory again",
+);
+
 /// Counts them.
 #[derive(Debug)]
 pub struct ConnectionSlots {
     per_address_max: u32,
     max: u64,
+    /// The most that the open-file limit allows.
+    possible: u64,
     is_out_of_memory: AtomicBool,
     addresses: Mutex<HashMap<IpAddr, u32>>,
-    refusals: LogLimit,
 }
 
 /// How many the operating system has file descriptors for.
@@ -48,12 +59,10 @@ impl ConnectionSlots {
             per_address_max: config
                 .connections_per_address_max
                 .map_or(u32::MAX, Into::into),
-            max: max.min(connections_possible(
-                config.members.len().saturating_sub(1) as u64
-            )),
+            max,
+            possible: connections_possible(config.members.len().saturating_sub(1) as u64),
             is_out_of_memory: AtomicBool::new(false),
             addresses: Mutex::new(HashMap::new()),
-            refusals: LogLimit::default(),
         }
     }
 
@@ -69,23 +78,35 @@ impl ConnectionSlots {
         counts.sum::<u32>() as usize <= CONNECTIONS_ALWAYS_ADMITTED
     }
 
+    /// Returns the limit that one more connection would exceed, beside `taken` from its address and `all` in total.
+    fn excess(&self, taken: u32, all: u64) -> Option<Excess> {
+        let affordable = match self.is_out_of_memory.load(Relaxed) {
+            true => CONNECTIONS_ALWAYS_ADMITTED as u64,
+            false => u64::MAX,
+        };
+        let limits = [
+            (
+                &PER_ADDRESS,
+                u64::from(taken),
+                u64::from(self.per_address_max),
+            ),
+            (&TOTAL, all, self.max),
+            (&OPEN_FILES, all, self.possible),
+            (&LOW_MEMORY, all, affordable),
+        ];
+        let (limit, open, max) = limits.into_iter().find(|(_, open, max)| open >= max)?;
+        Some(limit.exceeded(in_memory(open + 1), in_memory(max)))
+    }
+
     /// `None`, and a line in the log, if there are as many as there may be.
     pub fn take(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let address = peer.ip();
         let mut addresses = self.addresses.lock();
         let taken = addresses.get(&address).copied().unwrap_or(0);
         let all: u64 = addresses.values().map(|count| u64::from(*count)).sum();
-        let lacks_memory =
-            self.is_out_of_memory.load(Relaxed) && all >= CONNECTIONS_ALWAYS_ADMITTED as u64;
-        if taken >= self.per_address_max || all >= self.max || lacks_memory {
+        if let Some(excess) = self.excess(taken, all) {
             drop(addresses);
-            if let Some(left_out) = self.refusals.next() {
-                tracing::warn!(
-                    %peer,
-                    left_out,
-                    "too many connections (maxClientCnxns, maxCnxns, or the limit on open files or on memory)"
-                );
-            }
+            excess.log(address);
             return None;
         }
         addresses.insert(address, taken + 1);

@@ -6,6 +6,7 @@
 pub mod build;
 pub mod cgroup;
 pub mod clock;
+pub mod excess;
 pub mod log_limit;
 pub mod memory;
 pub mod network;

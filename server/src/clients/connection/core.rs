@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quorate_protocol::frame::{FrameCodec, LENGTH_BYTES};
+use quorate_protocol::frame::{FrameCodec, FrameError, LENGTH_BYTES};
 use quorate_protocol::handshake::ConnectRequest;
 use quorate_protocol::request::SetWatches2;
 use quorate_protocol::{
@@ -25,12 +25,22 @@ use crate::replica::budget::LONG_REQUEST_BYTES;
 use crate::replica::outbox::{Disconnect, LocalReply, LocalRequest};
 use crate::security::authentication::sasl::{Exchange, SaslError};
 use crate::security::authentication::{Proved, Refused};
+use crate::system::excess::{Excess, FIXED, Limit};
 use crate::system::network::tls::CertificateDer;
 
 /// Limits on the identities of one connection. Each of its writes carries all of them through the
 /// log, and each permission check compares all of them.
 const IDENTITIES_MAX: usize = 32;
 const IDENTITIES_BYTES_MAX: usize = 8 * 1024;
+
+static REQUEST: Limit = Limit::new("the request is too large", "bytes", "jute.maxbuffer");
+static HANDSHAKE: Limit = Limit::new(
+    "the first message is too large for a ZooKeeper handshake, so the client may use another protocol",
+    "bytes",
+    FIXED,
+);
+static IDENTITIES: Limit = Limit::new("too many identities", "on one connection", FIXED);
+static IDENTITY_BYTES: Limit = Limit::new("too many identities", "bytes on one connection", FIXED);
 
 /// The number of watch paths restored in one turn: about a millisecond of work.
 const WATCHES_PER_TURN: usize = 2_000;
@@ -145,6 +155,8 @@ pub(super) struct Core {
     pub(super) replies: Vec<LocalReply>,
     /// Operators have set limits, so requests need a [`Step::Check`].
     pub(super) has_limits: bool,
+    /// The last limit that the client has exceeded, for the log.
+    pub(super) excess: Option<Excess>,
 }
 
 impl Core {
@@ -159,6 +171,7 @@ impl Core {
             is_read_only: false,
             replies: Vec::new(),
             has_limits: false,
+            excess: None,
         }
     }
 
@@ -258,7 +271,8 @@ impl Core {
                         break;
                     }
                     let frame = self.codec.next_frame(input);
-                    let Some(frame) = frame.map_err(|_| Disconnect::BadFrame)? else {
+                    let Some(frame) = frame.map_err(|error| self.on_bad_frame(&REQUEST, &error))?
+                    else {
                         break;
                     };
                     room.requests -= 1;
@@ -319,9 +333,22 @@ impl Core {
     fn greeting(&mut self, input: &mut BytesMut) -> Result<Option<Step>, Disconnect> {
         match greeting::next(&self.codec, input) {
             Err(_) if is_tls(input) => Err(Disconnect::UnexpectedTls),
-            Err(_) => Err(Disconnect::BadFrame),
+            Err(error) => Err(self.on_bad_frame(&HANDSHAKE, &error)),
             Ok(greeting) => self.on_greeting(greeting),
         }
+    }
+
+    fn on_bad_frame(&mut self, limit: &'static Limit, error: &FrameError) -> Disconnect {
+        if let FrameError::BadLength {
+            announced,
+            limit: max,
+        } = *error
+        {
+            self.excess = usize::try_from(announced)
+                .ok()
+                .map(|size| limit.exceeded(size, max));
+        }
+        Disconnect::BadFrame
     }
 
     fn on_greeting(&mut self, greeting: Option<Greeting>) -> Result<Option<Step>, Disconnect> {
@@ -717,6 +744,10 @@ impl Core {
             .map(|id| id.scheme.len() + id.id.len())
             .sum();
         if identities.len() > IDENTITIES_MAX || bytes > IDENTITIES_BYTES_MAX {
+            self.excess = Some(match identities.len() > IDENTITIES_MAX {
+                true => IDENTITIES.exceeded(identities.len(), IDENTITIES_MAX),
+                false => IDENTITY_BYTES.exceeded(bytes, IDENTITIES_BYTES_MAX),
+            });
             return Err(Disconnect::TooManyIdentities);
         }
         self.identities = identities.into();

@@ -146,6 +146,10 @@ impl Connection {
     ) -> Disconnect {
         let reason = self.serve(reader, writer, stop).await;
         self.shared.server.replica.unregister(self.outbox.number());
+        let excess = self.outbox.lock().excess.or(self.core.excess);
+        if let Some(excess) = excess {
+            excess.log(self.peer().ip());
+        }
         self.input = BytesMut::new();
         self.reservation = Reservation::default();
         self.charge.set(0);

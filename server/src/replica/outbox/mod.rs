@@ -35,6 +35,7 @@ use tokio::sync::Notify;
 
 use super::listing::Listing;
 use crate::replica::budget::SendBudget;
+use crate::system::excess::{Excess, Limit};
 use crate::traffic::Account;
 use crate::traffic::namespaces::{Target, UncountedWrite};
 
@@ -47,6 +48,12 @@ pub use crate::metrics::{Disconnect, OutOfService};
 pub(crate) const BUFFER_KEPT_BYTES: usize = 4 * 1024;
 /// Maximum capacity of an empty response queue that is kept for reuse.
 pub(crate) const QUEUE_KEPT: usize = 16;
+
+static UNREAD: Limit = Limit::new(
+    "the client is not reading its responses",
+    "bytes are unread",
+    "quorate.outboxBytesMax",
+);
 
 /// Reading pauses while more than 1/N of `bytes_max` is waiting to be sent.
 const CONGESTED_SHARE: usize = 4;
@@ -111,6 +118,8 @@ pub struct Inner {
     /// True if the connection's task has been notified of new output.
     signalled: bool,
     end: Option<End>,
+    /// The limit that has ended the connection, for the log.
+    pub(crate) excess: Option<Excess>,
     stats: ConnectionStats,
     bytes_max: usize,
     /// This connection's share of the unsent bytes: those queued here, and those taken but not yet
@@ -193,6 +202,7 @@ impl Outbox {
                 may_be_probe: false,
                 signalled: false,
                 end: None,
+                excess: None,
                 stats: ConnectionStats::default(),
                 bytes_max,
                 unsent: 0,
@@ -557,6 +567,7 @@ impl Inner {
         });
         // The frame that crosses the limit is still accepted, since it may be the only one.
         if before > self.bytes_max {
+            self.excess = Some(UNREAD.exceeded(before, self.bytes_max));
             self.end_with(End::AtOnce(Disconnect::SlowReader));
         }
         bytes
