@@ -5,6 +5,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
+mod diagnostics;
 mod ensemble;
 mod entry_points;
 mod etcd;
