@@ -22,6 +22,7 @@ mod output;
 mod shell;
 mod signals;
 mod suggest;
+mod temporary_acl;
 mod throttle;
 mod ticket;
 mod undo;

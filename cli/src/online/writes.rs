@@ -50,8 +50,6 @@ pub(crate) struct Writes {
     /// Whether to replace the data and ACL of an existing znode instead of leaving it unchanged.
     overwrites: bool,
     pub(crate) written: Written,
-    /// The last znode that already existed and was left unchanged.
-    pub(super) left_alone: Option<String>,
     /// The ancestors of the last znode that have inheritable ACL entries, with those entries.
     inheriting: Vec<(String, Vec<AclEntry>)>,
     /// The last znode that was added. Tracked only when overwriting.
@@ -65,7 +63,6 @@ impl Writes {
             client: client.clone(),
             overwrites,
             written: Written::default(),
-            left_alone: None,
             inheriting: Vec::new(),
             last: None,
             under_way: VecDeque::new(),
@@ -208,7 +205,6 @@ impl Writes {
     fn on_existing(&mut self, path: &str, data: &[u8], acl: Vec<AclEntry>) {
         if !self.overwrites {
             self.written.existing += 1;
-            self.left_alone = Some(path.to_owned());
             return;
         }
         self.under_way.push_back(Write::Overwrite {

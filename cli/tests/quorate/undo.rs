@@ -3,6 +3,7 @@
 
 mod harmless;
 mod randomized;
+mod read_only;
 mod sources;
 
 use std::fs;

@@ -9,9 +9,10 @@ use quorate_server::config::encoding;
 use quorate_state::ZnodeKind;
 use tokio::sync::mpsc;
 
-use super::read_only::{ReadOnlyParents, forbids_children};
 use super::{Import, ImportError, missing_upto};
 use crate::online::counters::{Budget, Counters};
+use crate::online::output::escaped;
+use crate::online::temporary_acl::{OpenParents, lets_anyone_create};
 use crate::online::writes::{Writes, Written};
 use crate::online::{Cli, below, contexts, relative, with_session};
 use crate::print;
@@ -35,13 +36,13 @@ pub(super) fn import(
         let client = connect(cli, given).await?;
         let mut writes = Writes::new(&client, given.overwrite);
         let mut left_out = LeftOut::default();
-        let mut parents = ReadOnlyParents::default();
+        let mut parents = OpenParents::new(&client);
         let written = tokio::select! {
             biased;
             exit = cli.ending.told() => Err(Failure::new(exit, "interrupted").into()),
             written = write(&client, lines, (given.path.as_ref(), given.budget), (&mut writes, &mut parents), &mut left_out) => written,
         };
-        match finish(&client, parents, written).await {
+        match finish(parents, written).await {
             Ok(()) => print(&writes.written, &left_out),
             Err(ImportError::Failed(mut failure)) if writes.written.changed() > 0 => {
                 failure.message += &format!(
@@ -67,7 +68,7 @@ pub(crate) async fn import_text(
         .or_fail(Exit::Usage)?;
     let lines = Reader::new(std::io::Cursor::new(text)).or_fail(Exit::Usage)?;
     let mut writes = Writes::new(client, overwrites);
-    let mut parents = ReadOnlyParents::default();
+    let mut parents = OpenParents::new(client);
     let written = write(
         client,
         lines,
@@ -76,7 +77,7 @@ pub(crate) async fn import_text(
         &mut LeftOut::default(),
     )
     .await;
-    let mut failure = match finish(client, parents, written).await {
+    let mut failure = match finish(parents, written).await {
         Ok(()) => return Ok(writes.written),
         Err(ImportError::Line(error)) => Failure::new(Exit::Usage, error),
         Err(ImportError::Failed(failure)) => failure,
@@ -85,18 +86,21 @@ pub(crate) async fn import_text(
     Err(failure)
 }
 
-/// Removes the importer's ACL entries, however the writes have ended.
+/// Removes the temporary ACL entries, however the writes have ended.
 async fn finish(
-    client: &Client,
-    parents: ReadOnlyParents,
+    mut parents: OpenParents,
     written: Result<(), ImportError>,
 ) -> Result<(), ImportError> {
-    let Err(error) = parents.finish(client).await else {
+    let unfinished = parents.last().filter(|_| written.is_err()).map(|path| {
+        format!(
+            "a repeated import can add children to a read-only znode, such as {}, only with credentials that its ACL accepts",
+            escaped(path)
+        )
+    });
+    let unclosed = parents.close().await.err().map(|it| it.message);
+    let Some(left) = unclosed.or(unfinished) else {
         return written;
     };
-    let left = format!(
-        "{error}: read-only parents may keep an ACL entry for this client: remove it with 'quorate acl'"
-    );
     match written {
         Ok(()) => Err(Failure::new(Exit::Other, left).into()),
         Err(ImportError::Line(first)) => Err(failure!(Usage: "{first}; {left}").into()),
@@ -153,7 +157,7 @@ async fn write(
     client: &Client,
     lines: Reader<impl BufRead + Send + 'static>,
     (target, budget): (Option<&String>, Budget),
-    (writes, parents): (&mut Writes, &mut ReadOnlyParents),
+    (writes, parents): (&mut Writes, &mut OpenParents),
     left_out: &mut LeftOut,
 ) -> Result<(), ImportError> {
     let top = lines.header().path.clone();
@@ -203,13 +207,13 @@ async fn write(
             .collect();
         progress.show(|| format!("{} znodes written", writes.written.changed()));
         counters.note(&path, line.children_created);
-        if forbids_children(&acl) {
+        if !lets_anyone_create(&acl) {
             peeked = lines.recv().await;
         }
         let added = match &peeked {
             Some(Ok((_, next))) if relative(&line.path, &next.path).is_some() => {
                 let znode = (path, data.into());
-                parents.add((client, writes), znode, acl, kind).await
+                parents.add(writes, znode, acl, kind).await
             }
             _ => writes.add(path, data.into(), acl, kind).await,
         };

@@ -3,7 +3,6 @@
 
 mod directory;
 mod ensemble;
-mod read_only;
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};

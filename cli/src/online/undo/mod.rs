@@ -119,6 +119,14 @@ impl Work {
             Self::Prefix(prefix) => prefix.apply(loader, progress).await,
         }
     }
+
+    /// Removes the temporary ACL entries that [`Work::apply`] has written.
+    async fn close(&mut self) -> Result<(), Failure> {
+        match self {
+            Self::Tree(tree) => tree.parents.close().await,
+            Self::Prefix(_) => Ok(()),
+        }
+    }
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
@@ -252,6 +260,7 @@ async fn restore(
         own_memory::IF_INCOMPLETE.get_or_init(|| incomplete.clone());
         let applied_and_compared = async {
             let applied = work.apply(cli, &loader, &mut progress).await;
+            let applied = applied.and(work.close().await);
             let compared = work.compare(&progress).await;
             applied.and(compared.map(|steps| remaining = Some(steps)))
         };
@@ -261,6 +270,10 @@ async fn restore(
             exit = cli.ending.told() => Err(Failure::new(exit, "interrupted")),
             result = applied_and_compared => result,
         };
+        // After an interruption.
+        if let Ok(Err(left)) = tokio::time::timeout(cli.options.timeout, work.close()).await {
+            say(&left.message);
+        }
     } else {
         remaining = Some(plan.to_vec());
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use quorate_client::AclEntry;
+use quorate_client::{AclEntry, Zxid};
 use quorate_protocol::frame::MAX_FRAME_BYTES_DEFAULT;
 use quorate_server::repair::history::Excerpt;
 use quorate_state::{Numbers, StoredZnode};
@@ -18,6 +18,7 @@ use super::{capacity, tree_writes, unseen};
 use crate::online::browse::{Contents, Walk, below, is_system, relative};
 use crate::online::counters::{is_numbered, parent_of};
 use crate::online::ensemble::{self, Ensemble};
+use crate::online::temporary_acl::{self, OpenParents};
 use crate::online::throttle::unthrottled;
 use crate::online::verb::*;
 
@@ -35,6 +36,7 @@ pub(super) struct Tree {
     /// The identity of the live ensemble, if its servers report it.
     pub(super) ensemble: Option<u64>,
     plan: Plan,
+    pub(super) parents: OpenParents,
     /// The queues whose counters the history cannot vouch for. No write resolves that.
     unseen: Vec<Step>,
 }
@@ -50,9 +52,9 @@ impl Tree {
         if is_system(client, top) {
             bail!(Usage: "{} belongs to the ensemble and cannot be restored", escaped(top));
         }
-        if past.state.stat(&client.chroot().absolute(top)).is_none() {
+        let Some(then) = past.state.stat(&client.chroot().absolute(top)) else {
             bail!(NotFound: "{} did not exist at that moment: omit the moment to list when it was deleted", escaped(top));
-        }
+        };
         let ensemble = Ensemble::read(client).await?;
         if ensemble.is_none() && !given.other_ensemble && Ensemble::is_hidden(client).await? {
             bail!(Usage: "cannot check that the history is this ensemble's, because a client has created the reserved znode \
@@ -66,6 +68,9 @@ impl Tree {
             false => Rights::default(),
         };
         unthrottled(|| client.sync("/")).await?;
+        if given.data_only {
+            check_same(client, top, then.czxid).await?;
+        }
         let mut missing = Vec::new();
         for ancestor in std::iter::successors(parent_of(top), |path| parent_of(path)) {
             match unthrottled(|| client.exists(ancestor)).await {
@@ -75,11 +80,11 @@ impl Tree {
             }
         }
         let highest = missing.first().copied().unwrap_or(top);
-        let queue = parent_of(highest).filter(|_| is_numbered(highest));
+        let queue = parent_of(highest).filter(|_| is_numbered(highest) && !given.data_only);
         let ancestors: Vec<&str> = queue.into_iter().chain(missing).collect();
         let mut olds = olds(client, past, &ancestors, top);
         if given.data_only {
-            olds.retain(|old| &*old.path == top || ancestors.contains(&&*old.path));
+            olds.retain(|old| &*old.path == top);
         }
         if let Some(first) = olds.first_mut() {
             first.is_outer = queue == Some(&*first.path);
@@ -101,6 +106,7 @@ impl Tree {
             },
             ensemble: ensemble.and_then(|it| u64::from_str_radix(&it.id, 16).ok()),
             plan: Plan::default(),
+            parents: OpenParents::new(client),
             unseen: Vec::new(),
         })
     }
@@ -140,6 +146,14 @@ impl Tree {
         if let Some(why) = capacity::of_tree(&self.client, &self.plan).await? {
             bail!(Conflict: "{why}");
         }
+        let opens = self.plan.restores.iter().any(|it| it.is_opened)
+            && temporary_acl::log_in(&self.client).await?;
+        for restore in &mut self.plan.restores {
+            restore.is_opened &= opens;
+            if restore.is_opened {
+                self.parents.note(&restore.old.path, &restore.old.acl);
+            }
+        }
         let bytes_max = self.terms.bytes_max;
         if bytes_max == MAX_FRAME_BYTES_DEFAULT {
             return tree_writes::apply(&self.client, &mut self.plan, loader, progress).await;
@@ -147,6 +161,9 @@ impl Tree {
         // A session's request limit is fixed when it connects.
         let connected = cli.options.connect(|it| it.frame_bytes_max(bytes_max));
         let client = connected.await?;
+        if opens {
+            temporary_acl::log_in(&client).await?;
+        }
         let applied = tree_writes::apply(&client, &mut self.plan, loader, progress).await;
         let _closed = tokio::time::timeout(cli.options.timeout, client.close()).await;
         applied
@@ -193,6 +210,18 @@ impl Tree {
         }
         Ok(Live { znodes, outer_acl })
     }
+}
+
+/// Fails unless the znode at `top` is still the one that was `created` at that zxid.
+async fn check_same(client: &Client, top: &str, created: Zxid) -> Result<(), Failure> {
+    let since = match unthrottled(|| client.exists(top)).await {
+        Ok(None) => "deleted",
+        Ok(Some(now)) if now.czxid != created => "deleted and created again",
+        Err(error) if !error.is(Reason::NoAuth) => return Err(error.into()),
+        _ => return Ok(()),
+    };
+    bail!(Conflict: "{} has been {since} since that moment, so nothing was changed: omit --data-only to restore it with \
+        its ACL and descendants", escaped(top))
 }
 
 fn olds(client: &Client, past: &Excerpt, ancestors: &[&str], top: &str) -> Vec<Old> {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use quorate_client::{AclEntry, Perms, Stat, Zxid};
+use quorate_server::locks::lock_of;
 use quorate_state::{Numbers, ZnodeKind};
 
 use super::report::{ADDED, Action, CHANGED, Progress, Step};
@@ -17,6 +18,7 @@ use crate::online::counters::{
     Budget, COUNTER_VISIBLE_MAX, OPERATION_BYTES, counter_of, is_numbered, parent_of,
     steps_per_transaction,
 };
+use crate::online::temporary_acl::opened;
 
 const HIDDEN: &str = "an ACL hides it, so it cannot be compared: authenticate with --auth";
 const MASKED: &str = "its ACL cannot be compared without the admin permission: run the command as the superuser, with --auth";
@@ -107,9 +109,19 @@ pub(super) struct Restore {
     pub(super) counter_steps: u64,
     /// The created znode may inherit ACL entries that it did not have.
     pub(super) checks_acl: bool,
+    /// It is created with a temporary ACL entry, because its own ACL would forbid restoring its children.
+    pub(super) is_opened: bool,
 }
 
 impl Restore {
+    /// The ACL with which it is created.
+    pub(super) fn first_acl(&self) -> Vec<AclEntry> {
+        match self.is_opened {
+            true => opened(&self.old.acl),
+            false => self.old.acl.to_vec(),
+        }
+    }
+
     /// Its data, if a write carries that.
     pub(super) fn written_value(&mut self) -> Option<&mut Value> {
         (self.live.is_none() || self.sets > 0).then_some(&mut self.old.data)
@@ -274,7 +286,10 @@ impl<'a> Comparison<'a> {
     fn drafts(&mut self, olds: &'a [Old]) -> Vec<Draft<'a>> {
         let live = self.live;
         let ephemerals = live.znodes.values().filter(|it| it.znode.is_ephemeral());
+        // Whoever names one znode may restore it under registered services, but not under a lock's contenders.
+        let data_only = self.terms.data_only;
         let in_use: BTreeSet<&str> = ephemerals
+            .filter(|it| !data_only || lock_of(&it.znode.path, |_| true).is_some())
             .filter_map(|it| parent_of(&it.znode.path))
             .collect();
         let inherits = |acl: &[AclEntry]| acl.iter().any(AclEntry::is_inherited);
@@ -283,7 +298,9 @@ impl<'a> Comparison<'a> {
             || live.znodes.values().any(|it| inherits(&it.acl));
         // The ACL of each znode that can get children, or why it cannot.
         let mut parents: HashMap<&str, Result<&[AclEntry], &str>> = HashMap::new();
-        let mut drafts = Vec::new();
+        let mut drafts: Vec<Draft<'a>> = Vec::new();
+        // The position of each draft that creates a znode whose ACL allows this session no children.
+        let mut read_only: HashMap<&str, usize> = HashMap::new();
         for old in olds {
             let now = live.znodes.get(&*old.path);
             if old.is_outer {
@@ -292,6 +309,7 @@ impl<'a> Comparison<'a> {
             }
             let parent = parent_of(&old.path).and_then(|parent| parents.get(parent).copied());
             let parent = parent.or(live.outer_acl.as_deref().map(Ok));
+            let to_open = parent_of(&old.path).and_then(|parent| read_only.get(parent).copied());
             let draft = match (now, parent) {
                 (None, Some(Err(HIDDEN))) => Err(HIDDEN.to_owned()),
                 (Some(now), _) if now.znode.denied => Err(HIDDEN.to_owned()),
@@ -304,14 +322,25 @@ impl<'a> Comparison<'a> {
                 }
                 (Some(now), _) => Ok(self.existing(old, now, in_use.contains(&*old.path))),
                 (None, Some(Err(why))) => Err(why.to_owned()),
-                (None, Some(Ok(acl))) if !self.terms.rights.allow(acl, Perms::CREATE) => Err(
-                    format!("missing, and {}", denied("create permission on its parent")),
-                ),
+                (None, Some(Ok(acl)))
+                    if to_open.is_none() && !self.terms.rights.allow(acl, Perms::CREATE) =>
+                {
+                    Err(format!(
+                        "missing, and {}",
+                        denied("create permission on its parent")
+                    ))
+                }
                 (None, _) => self.missing(old, is_inheriting),
             };
             let as_parent = match draft {
                 Ok(draft) => {
                     let acl = draft.acl;
+                    if let Some(at) = to_open {
+                        drafts[at].restore.is_opened = true;
+                    }
+                    if now.is_none() && !self.terms.rights.allow(acl, Perms::CREATE) {
+                        read_only.insert(&old.path, drafts.len());
+                    }
                     self.queues
                         .extend(parent_of(&old.path).filter(|_| is_numbered(&old.path)));
                     drafts.extend(Some(draft).filter(Draft::may_write));
@@ -345,6 +374,7 @@ impl<'a> Comparison<'a> {
                 acl_sets: 0,
                 counter_steps: 0,
                 checks_acl: false,
+                is_opened: false,
             },
             acl: &now.acl,
             is_restored: false,
@@ -410,6 +440,7 @@ impl<'a> Comparison<'a> {
                 acl_sets: 0,
                 counter_steps: 0,
                 checks_acl,
+                is_opened: false,
             },
             acl: &old.acl,
             is_restored: true,
@@ -448,6 +479,7 @@ impl<'a> Comparison<'a> {
             acl_sets: u64::from(new_acl && acl_conflict.is_none()),
             counter_steps: 0,
             checks_acl: false,
+            is_opened: false,
         };
         let is_restored = data_conflict.is_none() && acl_conflict.is_none();
         let retyped = (old.retyped == Some(now.znode.stat.czxid.0)).then(|| RETYPED.to_owned());
@@ -514,7 +546,7 @@ impl<'a> Comparison<'a> {
         if !draft.is_restored {
             (wanted.version, wanted.acl_version) = (0, 0);
         }
-        if terms.data_only && restore.live.is_some() {
+        if terms.data_only {
             wanted.acl_version = 0;
         }
         // A stat cannot show such a counter, so the acknowledged write is the only evidence.

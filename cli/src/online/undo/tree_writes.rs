@@ -11,7 +11,7 @@ use quorate_client::{Stat, Transaction, Zxid};
 use quorate_state::{Numbers, ZnodeKind};
 
 use super::report::{Progress, RACED};
-use super::tree_plan::{Assumption, Carry, Old, Plan, Restore, is_same_acl};
+use super::tree_plan::{Assumption, Carry, Plan, Restore, is_same_acl};
 use super::values::{Loader, Value};
 use crate::online::counters::{self, OPERATION_BYTES, TRANSACTION_BYTES};
 use crate::online::throttle::unthrottled;
@@ -48,7 +48,7 @@ enum Unit<'a> {
     Write(Write<'a>),
     /// Creates the znode if `version` is `None`, or sets its data, outside a transaction.
     Alone {
-        old: &'a Old,
+        restore: &'a Restore,
         version: Option<i32>,
     },
     Step {
@@ -77,7 +77,7 @@ impl<'a> Write<'a> {
         if self.version.is_none() {
             transaction = transaction
                 .create(&old.path, data(self.sets))
-                .acl(old.acl.to_vec());
+                .acl(self.restore.first_acl());
             transaction = match old.kind {
                 ZnodeKind::Container => transaction.container(),
                 ZnodeKind::Ttl(ms) => transaction.ttl(Duration::from_millis(ms.unsigned_abs())),
@@ -96,7 +96,7 @@ impl<'a> Write<'a> {
 
 impl<'a> Unit<'a> {
     fn all_of(restore: &'a Restore) -> impl Iterator<Item = Self> {
-        let (old, path) = (&restore.old, &*restore.old.path);
+        let path = &*restore.old.path;
         let (mut version, mut sets, raise) = (
             restore.live.map(|it| it.version),
             restore.sets,
@@ -106,7 +106,7 @@ impl<'a> Unit<'a> {
         match restore.carry {
             Carry::InTransaction => {}
             Carry::Alone => {
-                first = (version.is_none() || sets > 0).then_some(Self::Alone { old, version });
+                first = (version.is_none() || sets > 0).then_some(Self::Alone { restore, version });
                 (version, sets) = (version.or(Some(0)), 0);
             }
             Carry::AfterCreate => {
@@ -118,7 +118,7 @@ impl<'a> Unit<'a> {
                     reached = numbers.version;
                 }
                 let version = Some(reached.cast_signed());
-                last = Some(Self::Alone { old, version });
+                last = Some(Self::Alone { restore, version });
             }
         }
         let at_once = counters::steps_per_transaction(path);
@@ -183,7 +183,7 @@ impl<'a> Unit<'a> {
     fn path(self) -> &'a str {
         match self {
             Self::Write(write) => &write.restore.old.path,
-            Self::Alone { old, .. } => &old.path,
+            Self::Alone { restore, .. } => &restore.old.path,
             Self::Step { path, .. } | Self::Delete { path, .. } => path,
         }
     }
@@ -226,7 +226,7 @@ async fn send(client: &Client, plan: &Plan, units: &[Unit<'_>]) -> Result<(), Er
             Unit::Write(write) => write.add_to(transaction),
             Unit::Step { path, steps } => counters::step(transaction, path, steps),
             Unit::Delete { path, stat } => transaction.delete(path).if_version(stat.version),
-            Unit::Alone { old, version } => return send_alone(client, old, version).await,
+            Unit::Alone { restore, version } => return send_alone(client, restore, version).await,
         };
     }
     // Last, so that the children that this transaction creates do not add to their parent's counter.
@@ -242,14 +242,15 @@ async fn send(client: &Client, plan: &Plan, units: &[Unit<'_>]) -> Result<(), Er
     transaction.await.map(drop)
 }
 
-async fn send_alone(client: &Client, old: &Old, version: Option<i32>) -> Result<(), Error> {
+async fn send_alone(client: &Client, restore: &Restore, version: Option<i32>) -> Result<(), Error> {
+    let old = &restore.old;
     if let Some(version) = version {
         let set = client.set(&old.path, old.data.bytes()).if_version(version);
         return set.await.map(drop);
     }
     let create = client
         .create(&old.path, old.data.bytes())
-        .acl(old.acl.to_vec());
+        .acl(restore.first_acl());
     let create = match old.kind {
         ZnodeKind::Container => create.container(),
         ZnodeKind::Ttl(ms) => create.ttl(Duration::from_millis(ms.unsigned_abs())),

@@ -150,8 +150,7 @@ async fn copy(
         target,
         (overwrites, given.budget),
         is_dry.then_some(cli.output),
-    )
-    .await?;
+    );
     let mut counts = Counts::default();
     let mut denied = Denied::default();
     let copying = async {
