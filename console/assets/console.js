@@ -117,12 +117,13 @@ document.addEventListener("click", async ({ target }) => {
   setTimeout(() => target.classList.remove("copied"), 1000);
 });
 
-// A form that was sent is kept in this tab until another page than a form is shown, so that it outlasts a login or a restart.
+// A form that was sent is kept in this tab until it succeeds or is cancelled, or the user logs out, so that it outlasts a login or a restart.
 const DRAFT = "quorate-draft";
 const DRAFTED = ["name", "data", "hex", "acl", "lines", "target", "reason", "version", "created"];
 const queryOf = (url) => new URL(url, location).searchParams.toString();
 
 document.addEventListener("submit", ({ target: form }) => {
+  if (form.closest("header")) sessionStorage.removeItem(DRAFT);
   if (!form.matches(".stack[action^=act]")) return;
   const values = [...new FormData(form)].filter(([name]) => DRAFTED.includes(name));
   try {
@@ -133,17 +134,23 @@ document.addEventListener("submit", ({ target: form }) => {
   }
 });
 
+document.addEventListener("click", ({ target }) => {
+  if (target.matches(".stack[action^=act] .actions a")) sessionStorage.removeItem(DRAFT);
+});
+
 function restoreDraft() {
-  const page = location.pathname.split("/").pop();
-  if (page === "login") return;
+  if (document.querySelector("p.done")) return sessionStorage.removeItem(DRAFT);
   const { query, values } = JSON.parse(sessionStorage.getItem(DRAFT)) ?? {};
-  if (page !== "act" || query !== queryOf(location)) return sessionStorage.removeItem(DRAFT);
-  for (const field of document.querySelectorAll("main form [name]")) {
+  if (!location.pathname.endsWith("/act") || query !== queryOf(location)) return;
+  const fields = [...document.querySelectorAll("main form [name]")];
+  // The draft of another version is shown beside the current data.
+  const isCurrent = fields.every((it) => !["version", "created"].includes(it.name) || it.value === values[it.name]);
+  for (const field of isCurrent ? fields : []) {
     if (field.name === "hex") field.checked = "hex" in values;
     else if (field.name in values) field.value = values[field.name];
   }
   const text = values.data ?? values.acl ?? values.lines;
-  if (text && !document.querySelector("textarea")) {
+  if (text && !(isCurrent && document.querySelector("textarea"))) {
     const label = Object.assign(document.createElement("label"), { textContent: "Your text, which was not saved" });
     label.append(Object.assign(document.createElement("textarea"), { value: text, rows: 14, readOnly: true }));
     document.querySelector("main").append(label);
@@ -155,10 +162,11 @@ const blocksOf = (root) => [...root.querySelectorAll("h2, p, li, tr")];
 const identityOf = (block) =>
   block && block.tagName + [...block.querySelectorAll("a, .copy")].map((it) => it.getAttribute("href") ?? it.dataset.copy).join();
 
-// Returns true if an update would clear the selection, or put another row under the pointer. A new alert never waits.
+// Returns true if an update would clear the selection, or put another row under the pointer. A change of the alerts
+// never waits, apart from their details, which include ages.
 function disturbs(view, fresh, pointed) {
-  const alerts = (root) => root.querySelectorAll("[role=alert]").length;
-  if (alerts(fresh) > alerts(view)) return false;
+  const alerts = (root) => [...root.querySelectorAll("[role=alert]")].map((it) => (it.querySelector("b") ?? it).textContent).join();
+  if (alerts(fresh) !== alerts(view)) return false;
   const selection = getSelection();
   if (!selection.isCollapsed && selection.containsNode(view, true)) return true;
   const [old, next] = [blocksOf(view), blocksOf(fresh)];

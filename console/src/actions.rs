@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 
-use quorate_client::{Reason, Zxid};
+use quorate_client::Zxid;
 use quorate_protocol::ZnodePath;
 use quorate_recipes::{delete_holder, revoke_holder};
 use quorate_server::admin::access::is_same;
@@ -65,7 +65,13 @@ const ACTIONS: [(&str, &str, &str); 11] = [
 /// What says which znode, server or session is meant.
 const SUBJECTS: [&str; 5] = ["do", "path", "to", "session", "holder"];
 
+/// Stands for a step-down or a revocation in what is said after a forced one.
+const FORCED: &str = "forced";
+
 pub(crate) fn done(name: &str) -> Option<&'static str> {
+    if name == FORCED {
+        return Some("The holder has lost the lock. Its process may still be running.");
+    }
     ACTIONS
         .iter()
         .find(|action| action.0 == name)
@@ -361,8 +367,12 @@ pub(crate) async fn act(mut visit: Visit, login: Login, request: Request) -> Res
         visit.console.logins.end(&login);
         return (login::cookie(&visit, ""), Redirect::to("./")).into_response();
     }
+    let done = match name {
+        "step_down" | "revoke" if visit.value("force").is_some() => FORCED,
+        name => name,
+    };
     match run(&visit, &login, name).await {
-        Ok(path) => Redirect::to(&back(&visit, name, &path, name)).into_response(),
+        Ok(path) => Redirect::to(&back(&visit, name, &path, done)).into_response(),
         Err(failure) => form(&visit, &login, Some(failure)).await,
     }
 }
@@ -393,12 +403,7 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
         }
         "step_down" | "revoke" => match (holder(visit).await?, visit.value("force")) {
             ((holder, _), Some(_)) => {
-                let (client, reason) = (visit.client().await?, visit.text("reason"));
-                if !reason.is_empty() {
-                    // Only for the holder's log and the history: the lock is broken whether or not the request arrives.
-                    let _asked = revoke_holder(client, &holder.path, reason).await;
-                }
-                delete_holder(client, &holder.path).await?;
+                delete_holder(visit.client().await?, &holder.path, visit.text("reason")).await?;
             }
             ((holder, true), None) => {
                 let asked =
@@ -430,23 +435,15 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 bail!(Usage: "The ACL is empty: use world:anyone:cdrwa for unrestricted access");
             }
             let version = visit.text("version").parse().or_fail(Status::Usage)?;
-            edits::check_same(visit.client().await?, path, created(visit)).await?;
-            match visit
-                .client()
-                .await?
-                .set_acl(path, acl)
-                .if_version(version)
-                .await
-            {
-                Err(error) if error.is(Reason::BadVersion) => {
-                    bail!(Conflict: "Another client changed this ACL, so nothing was saved. Cancel, and edit it again");
-                }
-                set => set?,
-            };
+            edits::save_acl(
+                visit.client().await?,
+                (path, acl),
+                (created(visit), version),
+            )
+            .await?;
         }
         "delete" => {
             let before = doomed(visit).await?;
-            edits::check_same(visit.client().await?, path, created(visit)).await?;
             if before > visit.text("znodes").parse().unwrap_or(0) {
                 bail!(Conflict: "Znodes were added after they were counted, so nothing was deleted");
             }
@@ -454,8 +451,13 @@ async fn run(visit: &Visit, login: &Login, name: &str) -> Result<String, Failure
                 bail!(Conflict: "A lock or election may be held here, so nothing was deleted. Stop its clients, or choose to \
                     delete held locks");
             }
-            if let Err(error) = visit.client().await?.delete_recursive(path).await {
-                let mut failure = Failure::from(error);
+            if let Err(mut failure) =
+                edits::delete(visit.client().await?, path, created(visit)).await
+            {
+                let now = visit.server()?.replica.inspect(|state| state.stat(path));
+                if now.map(|it| it.czxid) != created(visit) {
+                    return Err(failure);
+                }
                 failure.message += &match doomed(visit).await {
                     Ok(left) if left >= before => ". Nothing was deleted".to_owned(),
                     Ok(left) => format!(

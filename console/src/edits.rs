@@ -1,6 +1,7 @@
-//! The writes of the forms for one znode. Each applies completely or not at all, and only to the znode that its form showed.
+//! The writes of the forms for one znode. Each checks that the znode is still the one that its form showed: within its
+//! transaction where the servers can, and otherwise just before it.
 
-use quorate_client::{Client, Reason, Stat, Zxid};
+use quorate_client::{AclEntry, Client, Reason, Stat, Zxid};
 use quorate_protocol::ZnodePath;
 
 use crate::failure::Failure;
@@ -10,11 +11,7 @@ use crate::page::below;
 const PARENTS_MAX: usize = 64;
 
 /// Fails if the znode is not the one that was `created` at that zxid. A version cannot tell, because it begins again at 0.
-pub(crate) async fn check_same(
-    client: &Client,
-    path: &str,
-    created: Option<Zxid>,
-) -> Result<(), Failure> {
+async fn check_same(client: &Client, path: &str, created: Option<Zxid>) -> Result<(), Failure> {
     let Some(created) = created else {
         return Ok(());
     };
@@ -28,15 +25,18 @@ pub(crate) async fn check_same(
     }
 }
 
-/// Replaces the data of a znode that still has this creation zxid and version.
-pub(crate) async fn save(
-    client: &Client,
-    (path, data): (&str, &[u8]),
-    (created, version): (Option<Zxid>, i32),
-) -> Result<(), Failure> {
-    check_same(client, path, created).await?;
-    // -1 matches anything.
-    let same = Stat {
+/// Fails if a write that could not check the creation zxid has reached another znode.
+fn check_written(written: &Stat, created: Option<Zxid>) -> Result<(), Failure> {
+    if created.is_some_and(|created| created != written.czxid) {
+        bail!(Conflict: "Another client deleted this znode and created it again during the request, and the new znode was \
+            changed: check its data and ACL");
+    }
+    Ok(())
+}
+
+/// A stat that matches a znode with this creation zxid and version. -1 matches anything.
+fn same(created: Option<Zxid>, version: i32) -> Stat {
+    Stat {
         czxid: created.unwrap_or(Zxid(-1)),
         mzxid: Zxid(-1),
         pzxid: Zxid(-1),
@@ -48,23 +48,67 @@ pub(crate) async fn save(
         ephemeral_owner: -1,
         data_length: -1,
         num_children: -1,
-    };
-    let checked = client.transaction().check_stat(path, same).set(path, data);
+    }
+}
+
+/// Replaces the data of a znode that still has this creation zxid and version.
+pub(crate) async fn save(
+    client: &Client,
+    (path, data): (&str, &[u8]),
+    (created, version): (Option<Zxid>, i32),
+) -> Result<(), Failure> {
+    check_same(client, path, created).await?;
+    let checked = client
+        .transaction()
+        .check_stat(path, same(created, version))
+        .set(path, data);
     let saved = match checked.await {
-        // Without extended writes, or near the size limit, the check above has to suffice.
+        // Without extended writes, or near the size limit.
         Err(error)
             if error.is(Reason::Unimplemented)
                 || matches!(error, quorate_client::Error::TooLarge { .. }) =>
         {
-            client.set(path, data).if_version(version).await.map(drop)
+            client.set(path, data).if_version(version).await.map(Some)
         }
-        saved => saved.map(drop),
+        saved => saved.map(|_| None),
     };
     match saved {
         Err(error) if error.is(Reason::BadVersion) => {
             bail!(Conflict: "Another client changed this znode, so nothing was saved. Copy your text, cancel, and edit again")
         }
-        saved => Ok(saved?),
+        saved => saved?.map_or(Ok(()), |stat| check_written(&stat, created)),
+    }
+}
+
+/// Replaces the ACL of a znode that still has this creation zxid and ACL version.
+pub(crate) async fn save_acl(
+    client: &Client,
+    (path, acl): (&str, Vec<AclEntry>),
+    (created, version): (Option<Zxid>, i32),
+) -> Result<(), Failure> {
+    check_same(client, path, created).await?;
+    match client.set_acl(path, acl).if_version(version).await {
+        Err(error) if error.is(Reason::BadVersion) => {
+            bail!(Conflict: "Another client changed this ACL, so nothing was saved. Cancel, and edit it again")
+        }
+        saved => check_written(&saved?, created),
+    }
+}
+
+/// Deletes the subtree of a znode that still has this creation zxid.
+pub(crate) async fn delete(
+    client: &Client,
+    path: &str,
+    created: Option<Zxid>,
+) -> Result<(), Failure> {
+    let checked = client.transaction().check_stat(path, same(created, -1));
+    match checked.delete_recursive(path).await {
+        // Also without extended writes, or for a subtree that is too large for one transaction.
+        Err(error) if error.reason().is_some() => {
+            check_same(client, path, created).await?;
+            Ok(client.delete_recursive(path).await?)
+        }
+        deleted => Ok(deleted.map(drop)?),
     }
 }
 

@@ -53,7 +53,6 @@ use self::logins::Logins;
 use self::page::Shown;
 use self::routes::{FILES, ROUTES, VIEWS, View};
 use self::state::Console;
-pub use self::views::changes::FILLER;
 use self::views::ensemble::has_quorum;
 use self::visit::Visit;
 

@@ -206,9 +206,9 @@ pub use lock::rules::policy::{OnSessionLoss, Overrun};
 pub use lock::rules::timing::{Timing, TimingError};
 pub use lock::semaphore::Semaphore;
 pub use lock::wait_queue::killed::report_killed;
-#[doc(hidden)]
-pub use lock::wait_queue::revocation::delete_holder;
 pub use lock::wait_queue::revocation::revoke_holder;
+#[doc(hidden)]
+pub use lock::wait_queue::revocation::{FILLER, delete_holder};
 pub use lock::wait_queue::view::{Contender, Holder};
 pub use membership::group::{Group, GroupChange, GroupChanges, Join, Member, Membership};
 pub use membership::partitioner::{

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate_protocol::{Acl, SessionId, Stat, Zxid};
 
+use crate::ZnodeKind;
 use crate::applied::Change;
 use crate::digest::{Fact, Fingerprint};
 use crate::history::History;
@@ -70,6 +71,12 @@ impl State {
     pub fn stat(&self, path: &str) -> Option<Stat> {
         let found = self.tree.find(path)?;
         Some(self.tree.nodes().stat(found.id))
+    }
+
+    /// The type of a znode, which its stat does not show.
+    pub fn kind(&self, path: &str) -> Option<ZnodeKind> {
+        let found = self.tree.find(path)?;
+        Some(self.tree.nodes().znode(found.id).kind)
     }
 
     /// The number that the next sequential child of a znode gets, if the znode exists.

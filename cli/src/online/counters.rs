@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{Stat, Transaction};
-use quorate_console::FILLER;
+use quorate_recipes::FILLER;
 use quorate_state::Numbers;
 
 use super::below;

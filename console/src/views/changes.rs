@@ -10,6 +10,7 @@ use maud::{Markup, html};
 use quorate_client::{EventType, Zxid};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
+use quorate_recipes::FILLER;
 use quorate_server::locks::describe_client;
 use quorate_server::serving::node::Node;
 use quorate_state::Query;
@@ -21,9 +22,6 @@ use crate::page::{
 };
 use crate::text::shell_text;
 use crate::visit::Visit;
-
-/// The child that the command line creates and deletes to advance a sequence counter. Lists of changes leave it out.
-pub const FILLER: &str = "quorate-filler";
 
 const SHOWN: usize = 100;
 /// Of the history, 10,000 changes each: what is written faster than it is read has no end.
@@ -64,13 +62,14 @@ pub(crate) async fn last(visit: &Visit) -> Shown {
             .inspect(|state| Some(state.author_of(zxid)?.0))
     };
     let mut rows = Rows::default();
-    for (number, change) in history(visit, path).await?.into_iter().rev().enumerate() {
+    let (changes, oldest) = history(visit, path).await?;
+    for (number, change) in changes.into_iter().rev().enumerate() {
         rows.add(change, text, |zxid| (session_of(zxid), time_of(zxid)));
         if number % STEP == STEP - 1 {
             tokio::task::yield_now().await;
         }
     }
-    let mut rows = rows.all;
+    let mut rows = rows.finish(oldest);
     rows.retain(|it| it.has_text && (kind.is_empty() || word(&it.change) == kind));
     // A page begins at a zxid, after the rows of that transaction that the previous page had.
     let position = |zxid| rows.partition_point(|it| it.change.zxid > zxid);
@@ -91,7 +90,7 @@ pub(crate) async fn last(visit: &Visit) -> Shown {
     let shown = rows.iter().skip(from).take(SHOWN).map(|it| {
         [
             html! { time { (maybe(time_of(it.first).map(moment))) } },
-            html! { (word(&it.change)) @if it.count > 1 { " " (count(it.count)) " znodes" } },
+            html! { (word(&it.change)) @if it.count > 1 { " " @if it.may_be_cut { "at least " } (count(it.count)) " znodes" } },
             znode_link(&it.change.path, &it.change.path),
             said(format!("{:#x}", it.first.0)),
             foreign(author(&server, &it.change).as_deref().unwrap_or("–")),
@@ -103,7 +102,7 @@ pub(crate) async fn last(visit: &Visit) -> Shown {
         p.none {
             "Run an undo command on this server's machine, as a user who can read its data directory. It shows its plan, and asks \
                 before it writes. Add " code { "--auth" } " if ACLs protect the znodes"
-            @if server.secure_client_address == Some(*server.client_address.lock()) { ", and " code { "--ca" } " and " code { "--cert" } " for TLS" } "."
+            @if server.secure_client_address == Some(*server.client_address.lock()) { ", and " code { "--ca" } ", " code { "--cert" } " and " code { "--server-name" } " for TLS" } "."
         }
         div.changes { (table(headings, shown, "No matching changes in this server's history.")) }
         p.actions {
@@ -149,8 +148,14 @@ fn undo(row: &Row, options: &str) -> Markup {
         _ => return html! {},
     };
     let (path, before) = (shell_text(&row.change.path), row.first.0);
-    let command = format!("quorate undo {path} --before {before:#x}{scope} {options}");
-    html! { div.command { code { (command) } (copy(&command)) } }
+    let command = match row.may_be_cut {
+        true => format!("quorate undo {path} {options}"),
+        false => format!("quorate undo {path} --before {before:#x}{scope} {options}"),
+    };
+    html! {
+        @if row.may_be_cut { "It may have begun before this page's history. This lists its zxid, for " code { "--before" } ":" }
+        div.command { code { (command) } (copy(&command)) }
+    }
 }
 
 fn word(change: &Changed) -> &'static str {
@@ -160,10 +165,10 @@ fn word(change: &Changed) -> &'static str {
         .map_or("", |(word, _)| word)
 }
 
-/// The changes at and below `path`, the oldest first. They take less memory than the server's history does.
-async fn history(visit: &Visit, path: &str) -> Result<Vec<Changed>, Failure> {
+/// The changes at and below `path`, the oldest first, and the zxid at which the history begins. They take less memory than the server's history does.
+async fn history(visit: &Visit, path: &str) -> Result<(Vec<Changed>, Zxid), Failure> {
     let server = visit.may_read()?;
-    let (mut found, mut since) = (Vec::new(), Zxid::ZERO);
+    let (mut found, mut since, mut oldest) = (Vec::new(), Zxid::ZERO, None);
     for _ in 0..PARTS_MAX {
         let asked = GetChanges {
             path: path.to_owned(),
@@ -179,13 +184,14 @@ async fn history(visit: &Visit, path: &str) -> Result<Vec<Changed>, Failure> {
                 _ => None,
             });
         let Some(part) = part else { break };
+        oldest.get_or_insert(part.oldest);
         let changes = part.changes.into_iter();
-        found.extend(changes.filter(|it| !it.path.ends_with(FILLER)));
+        found.extend(changes.filter(|it| it.path.rsplit('/').next() != Some(FILLER)));
         if !part.more {
             break;
         }
         since = part.up_to.max(part.oldest);
         tokio::task::yield_now().await;
     }
-    Ok(found)
+    Ok((found, oldest.unwrap_or(Zxid::ZERO)))
 }

@@ -7,7 +7,7 @@ use quorate_protocol::Response;
 use quorate_protocol::extension::{ExtendedRead, GetChildrenAfter, Page};
 use quorate_server::health::reports;
 use quorate_server::serving::node::Node;
-use quorate_state::{OpError, Query, State, StateView, ZnodeKind};
+use quorate_state::{OpError, Query, State, ZnodeKind};
 
 use crate::data;
 use crate::failure::Failure;
@@ -165,12 +165,10 @@ pub(crate) async fn znode(visit: &Visit) -> Shown {
             Response::Acl { acl, .. } => acl,
             _ => Vec::new(),
         };
-        Ok((data, page, stats, acl, state.view()))
+        let kinds = Vec::from_iter(page.names.iter().map(|it| kind_of(state, &below(path, it))));
+        Ok((data, page, stats, acl, kind_of(state, path), kinds))
     });
-    let (data, page, stats, acl, view) = read.map_err(|error| refusal(path, &error))?;
-    let kind = kind_of(&view, path);
-    let kinds = Vec::from_iter(page.names.iter().map(|it| kind_of(&view, &below(path, it))));
-    drop(view);
+    let (data, page, stats, acl, kind, kinds) = read.map_err(|error| refusal(path, &error))?;
     let reports = reports::collect(&server.health, &[], Some(path)).await;
     let watchers = reports.iter().flat_map(|(id, report)| {
         report
@@ -261,13 +259,12 @@ fn crumbs(path: &str) -> Markup {
     }
 }
 
-/// The type of a znode, which its stat does not show.
-fn kind_of(view: &StateView, path: &str) -> String {
-    match view.for_each_znode_below(path, |_, znode, _| Err(znode.kind)) {
-        Err(ZnodeKind::Ephemeral(_)) => "ephemeral".to_owned(),
-        Err(ZnodeKind::Container) => "container".to_owned(),
-        Err(ZnodeKind::Ttl(ms)) => format!("TTL of {}", span(ms.unsigned_abs())),
-        Err(ZnodeKind::Persistent) | Ok(()) => "persistent".to_owned(),
+fn kind_of(state: &State, path: &str) -> String {
+    match state.kind(path) {
+        Some(ZnodeKind::Ephemeral(_)) => "ephemeral".to_owned(),
+        Some(ZnodeKind::Container) => "container".to_owned(),
+        Some(ZnodeKind::Ttl(ms)) => format!("TTL of {}", span(ms.unsigned_abs())),
+        Some(ZnodeKind::Persistent) | None => "persistent".to_owned(),
     }
 }
 

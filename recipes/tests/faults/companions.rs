@@ -145,7 +145,9 @@ async fn breaking_a_lock_deletes_both_znodes_of_its_holder_only() {
     let lock = ReadWriteLock::new(&client, "/lock");
     let (broken, other) = (lock.read().await.unwrap(), lock.read().await.unwrap());
     for _ in 0..2 {
-        delete_holder(&client, broken.lease().node()).await.unwrap();
+        delete_holder(&client, broken.lease().node(), "")
+            .await
+            .unwrap();
         assert_eq!(znodes(&client, "/lock").await.len(), 2);
     }
     other.release().await.unwrap();

@@ -147,7 +147,8 @@ pub struct Tenure {
     pub(super) readers: Readers,
 }
 
-/// How the reason of a holder that has missed its renew deadline begins. Its cause is [`Cause::SteppedDown`].
+/// How the reason of a holder that has missed its renew deadline begins. Its cause is [`Cause::SteppedDown`], which
+/// earlier releases can read, so saved histories and peers tell the two apart only by this text. It must not change.
 pub(super) const NOT_RENEWED: &str = "the holder gave up a lease that it could not renew in time";
 
 impl Tenure {
@@ -199,7 +200,7 @@ impl Tenure {
             Cause::Deleted => format!(
                 "deleted by {}{}",
                 by.unwrap_or("another client"),
-                part(" after a request to release: ", reason)
+                part("; reason: ", reason)
             ),
             Cause::LeaseExpired => "lease expired".to_owned(),
             Cause::LeaseRevoked => format!("lease revoked{}", part(" by ", by)),

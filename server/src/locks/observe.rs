@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use quorate_protocol::multi::MultiOp;
 use quorate_protocol::{Id, Response, SessionId, Stat};
 use quorate_state::kv::{Keys, Request, Store};
 use quorate_state::{Action, Change, ChangeKind, Command, Query, Reader, State, Write};
 
 use super::keys::{self, KUBERNETES_LEASES};
-use super::layout::{Contender, DATA_BYTES_MAX, Record};
+use super::layout::{Contender, DATA_BYTES_MAX, REQUESTS, Record};
 use super::names;
 use super::query::{Readers, readers_of};
 
@@ -41,6 +42,8 @@ pub(crate) enum Actor {
         is_transaction: bool,
         /// The znode whose ACL is set, which does not appear among the changes.
         acl_path: Option<Arc<str>>,
+        /// Why the client breaks a lock, if it says so.
+        reason: Option<Arc<str>>,
     },
     SessionClose,
     SessionExpiry {
@@ -70,6 +73,7 @@ impl Actor {
                     Write::SetAcl(set) => Some(set.path.as_str().into()),
                     _ => None,
                 },
+                reason: reason_in(write),
             },
             Action::CloseSession { .. } => Self::SessionClose,
             // The leader's own commands come from connection 0.
@@ -118,6 +122,25 @@ impl Actor {
             _ => None,
         }
     }
+}
+
+/// The transaction of a forced revocation ends by creating and deleting a znode that has the request as its data.
+fn reason_in(write: &Write) -> Option<Arc<str>> {
+    let Write::Multi(ops) = write else {
+        return None;
+    };
+    let [
+        ..,
+        MultiOp::Create(note) | MultiOp::Create2(note),
+        MultiOp::Delete(_),
+    ] = &ops[..]
+    else {
+        return None;
+    };
+    let [revoke, ..] = REQUESTS;
+    let rest = note.data.as_deref()?.strip_prefix(revoke.as_bytes())?;
+    let reason = std::str::from_utf8(rest.strip_prefix(b" ")?).ok()?;
+    Some(shortened(reason).into())
 }
 
 /// Describes a client by its users and its address, without password hashes.

@@ -234,7 +234,7 @@ impl Locks {
         let history = &self.tracker().history;
         let counts = |it: &&Arc<Tenure>| {
             it.until_ms.is_some_and(|until| until >= since_ms)
-                && (it.kind == Kind::Election || it.cause.is_some_and(Cause::is_failure))
+                && (it.kind == Kind::Election || it.has_failed())
         };
         let count = |lock: &str| {
             (
@@ -498,9 +498,10 @@ impl Tracker {
             Actor::Client { session, .. } if session.get() == tracked.contender.session => {
                 tracked.explain_release(queue.record.as_deref(), &mut tenure)
             }
-            Actor::Client { .. } => {
-                let reason = tracked.request.as_ref().map(|(reason, _)| reason.clone());
-                tenure.reason = reason.filter(|it| !it.is_empty());
+            Actor::Client { reason, .. } => {
+                let asked = tracked.request.as_ref().map(|(reason, _)| reason.as_str());
+                let reason = reason.as_deref().or(asked);
+                tenure.reason = reason.filter(|it| !it.is_empty()).map(str::to_owned);
                 (Cause::Deleted, step.actor.name())
             }
             Actor::SessionClose => match tracked.cause_in(queue.record.as_deref()) {

@@ -299,8 +299,13 @@ def change_who_holds(page, scene):
     expect(holder).to_contain_text("cron-2")
     press(page, "Revoke")
     page.get_by_label("Force").check()
-    confirm(page, "Request sent.")
+    confirm(page, "has lost the lock")
     shows(page, "Held byNo holder.")
+    for path in ["/leader/indexer", "/locks/export"]:
+        words = [QUORATE, "revoke", path, "--force", "--yes", "--reason", "ticket 4711", "-s", SERVERS]
+        subprocess.run(words, env=ENVIRONMENT, check=True)
+        page.goto(address(f"lock-history?path={path}"))
+        expect(page.locator(".history")).to_contain_text("ticket 4711")
     # kazoo ignores a revocation, so the console offers to end the holder's session instead.
     page.goto(address("lock?path=/locks/payout"))
     press(page, "End session")
@@ -335,6 +340,8 @@ def change_the_ensemble(page, scene, pictures):
     words = [QUORATE, "health", "-s", SERVERS]
     health = subprocess.run(words, env=ENVIRONMENT, text=True, capture_output=True, check=False).stdout
     assert all(it.split(": ", 1)[1].rstrip(".") in health for it in (problem, advice)), health
+    # A selection holds back other updates.
+    page.locator(".servers td").first.select_text()
     scene.servers[5 - leader].kill()
     shows(page, "no leader: writes are unavailable")
     shows(page, "start the stopped servers")

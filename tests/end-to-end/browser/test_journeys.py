@@ -7,6 +7,7 @@ import gzip
 import json
 import os
 import pty
+import queue
 import shutil
 import signal
 import socket
@@ -19,6 +20,7 @@ from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
+from kazoo.protocol.states import EventType, WatchedEvent
 from kazoo.security import make_acl
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 from run import PARSER
@@ -61,7 +63,7 @@ class Site:
             time.sleep(0.1)
         return done.stdout.strip()
 
-    def terminal(self, command: str) -> str:
+    def terminal(self, command: str, code: int = 0) -> str:
         """Runs a command in a shell on a terminal, in another directory, and answers yes."""
         ours, theirs = pty.openpty()
         variables = ENVIRONMENT | {"PATH": f"{self.folder}/bin:{ENVIRONMENT['PATH']}"}
@@ -76,7 +78,7 @@ class Site:
         except OSError:
             pass  # Linux reports the end of a terminal's output as an error.
         os.close(ours)
-        assert shell.wait() == 0, f"{command}\n{output.decode()}"
+        assert shell.wait() == code, f"{command}\n{output.decode()}"
         return output.decode()
 
     def hold(self, path: str, name: str, *more: str) -> subprocess.Popen[str]:
@@ -122,10 +124,12 @@ def rows(page: Page) -> Locator:
 
 def copied(row: Locator) -> str:
     """The Copy button, and a selection of the command, must give the same text."""
+    row.page.evaluate("navigator.clipboard.writeText('')")
     row.get_by_role("button", name="Copy").click()
-    expect(row.locator(".copied")).to_be_attached()
-    command = row.page.evaluate("navigator.clipboard.readText()")
-    row.locator("code").select_text()
+    deadline = time.monotonic() + 30
+    while not (command := row.page.evaluate("navigator.clipboard.readText()")):
+        assert time.monotonic() < deadline, "nothing was copied"
+    row.locator(".command code").select_text()
     assert row.page.evaluate("getSelection().toString()") == command
     return command
 
@@ -152,6 +156,31 @@ def test_a_recursive_delete_is_one_row_whose_command_restores_it(page: Page, sit
         assert site.zk.exists("/shop/a/sold") is None
 
 
+def test_other_writers_do_not_split_a_recursive_delete(page: Page, site: Site) -> None:
+    other, names = site.kazoo(), ["a", "b", "c"]
+    for name in names:
+        site.zk.create(f"/beating/{name}", makepath=True)
+    for name in names:
+        site.zk.delete(f"/beating/{name}")
+        other.set("/beating", b"alive")
+        other.delete(other.create("/beating/visitor", ephemeral=True))
+    site.zk.delete("/beating")
+    page.goto("changes?path=/beating")
+    site.terminal(copied(rows(page).first))
+    assert sorted(site.zk.get_children("/beating")) == names
+
+
+def test_a_delete_that_the_history_cuts_offers_no_partial_undo(page: Page, tmp_path: Path, cleanup: ExitStack) -> None:
+    own = Site(tmp_path, cleanup, "-Dzookeeper.quorate.historyBytes=4096")
+    for number in range(100):
+        own.zk.create(f"/long/{number}", makepath=True)
+    own.zk.delete("/long", recursive=True)
+    page.goto(f"{own.url}login?key={own.key()}&next=changes")
+    expect(rows(page).first).to_contain_text("deleted at least")
+    assert "101" in own.terminal(copied(rows(page).first)).split()
+    assert own.zk.exists("/long") is None
+
+
 def test_older_changes_are_on_further_pages_even_within_one_transaction(page: Page, site: Site) -> None:
     creates = site.zk.transaction()
     paths = ["/paged", *(f"/paged/{number}" for number in range(204))]
@@ -173,7 +202,7 @@ def test_the_command_for_a_change_keeps_later_changes_of_descendants_and_the_acl
     site.zk.set("/conf", b"mistake")
     site.zk.set("/conf/changed", b"new")
     site.zk.delete("/conf/deleted")
-    site.zk.create("/conf/added")
+    site.zk.create("/conf/added", ephemeral=True)
     acl = [make_acl("ip", "127.0.0.1", all=True)]
     site.zk.set_acls("/conf", acl)
     page.goto("changes?path=/conf&kind=changed")
@@ -181,6 +210,21 @@ def test_the_command_for_a_change_keeps_later_changes_of_descendants_and_the_acl
     assert [site.zk.get(path)[0] for path in ["/conf", "/conf/changed"]] == [b"old", b"new"]
     assert sorted(site.zk.get_children("/conf")) == ["added", "changed"]
     assert site.zk.get_acls("/conf")[0] == acl
+
+
+def test_the_command_for_a_change_spares_a_held_lock_and_another_znode(page: Page, site: Site) -> None:
+    site.zk.create("/spared", b"old")
+    site.zk.set("/spared", b"new")
+    page.goto("changes?path=/spared")
+    command = copied(rows(page).first)
+    with site.zk.Lock("/spared"):
+        site.terminal(command, 7)
+    assert site.zk.get("/spared")[0] == b"new"
+    site.zk.delete("/spared")
+    site.terminal(command, 7)
+    site.zk.create("/spared", b"theirs")
+    site.terminal(command, 7)
+    assert site.zk.get("/spared")[0] == b"theirs"
 
 
 def test_names_and_commands_keep_every_character(page: Page, site: Site) -> None:
@@ -238,6 +282,9 @@ def test_save_overwrites_no_other_znode_and_loses_no_text(page: Page, site: Site
     site.zk.create("/edited")
     page.goto("tree?path=/edited")
     press(page, "Edit")
+    expect(page.get_by_label("Your text, which was not saved")).to_have_value("typed")
+    press(page, "Cancel")
+    press(page, "Edit")
     field.fill("typed again")
     page.context.clear_cookies()
     confirm(page, "Password or local key")
@@ -246,6 +293,39 @@ def test_save_overwrites_no_other_znode_and_loses_no_text(page: Page, site: Site
     expect(field).to_have_value("typed again")
     confirm(page, "Saved.")
     assert site.zk.get("/edited")[0] == b"typed again"
+
+
+def test_save_works_without_extended_writes(page: Page, tmp_path: Path, cleanup: ExitStack) -> None:
+    own = Site(tmp_path, cleanup, "-Dzookeeper.quorate.extendedWrites=false")
+    assert not json.loads(own.zk.get("/zookeeper/ensemble")[0])["advances"]
+    own.zk.create("/plain")
+    page.goto(f"{own.url}login?key={own.key()}")
+
+    def recreate() -> None:
+        own.zk.delete("/plain")
+        own.zk.create("/plain", b"theirs")
+
+    for meanwhile, message, data in [
+        (recreate, "created it again", b"theirs"),
+        (lambda: own.zk.set("/plain", b"newer"), "changed this znode", b"newer"),
+        (lambda: None, "Saved.", b"typed"),
+    ]:
+        page.goto(f"{own.url}tree?path=/plain")
+        press(page, "Edit")
+        page.locator("textarea[name=data]").fill("typed")
+        meanwhile()
+        confirm(page, message)
+        assert own.zk.get("/plain")[0] == data
+
+
+def test_delete_and_the_acl_form_spare_a_recreated_znode(page: Page, site: Site) -> None:
+    site.zk.create("/reborn")
+    for action in ["acl", "delete"]:
+        page.goto(f"act?do={action}&path=/reborn")
+        site.zk.delete("/reborn")
+        site.zk.create("/reborn")
+        confirm(page, "created it again")
+        assert site.zk.exists("/reborn").aversion == 0
 
 
 def test_a_refused_create_leaves_no_parents(page: Page, site: Site) -> None:
@@ -305,6 +385,27 @@ def test_a_forced_revoke_keeps_its_reason(page: Page, site: Site) -> None:
     page.get_by_label("Force").check()
     confirm(page, "Held byNo holder.")
     expect(page.locator(".history")).to_contain_text("ticket 4711")
+
+
+@pytest.mark.parametrize("name", ["lock-", "0" * 32 + "__lock__", "_c_0b9a3c55-7c4b-4e0e-8c8a-111111111111-latch-"])
+def test_a_forced_revoke_of_another_library_keeps_its_reason(page: Page, site: Site, name: str) -> None:
+    lock = site.zk.create("/foreign-", sequence=True)
+    holder = site.zk.create(f"{lock}/{name}", b"stuck", ephemeral=True, sequence=True)
+    events: queue.Queue[WatchedEvent] = queue.Queue()
+    site.zk.get(holder, watch=events.put)
+    site.terminal(f"quorate revoke {lock} --force --reason 'ticket 4712' -s {site.address}")
+    # The LeaderLatch behind a leader watches only once.
+    assert events.get(timeout=30).type == EventType.DELETED
+    assert site.zk.get_children(lock) == []
+    page.goto(f"lock-history?path={lock}")
+    expect(page.locator(".history")).to_contain_text("ticket 4712")
+
+
+def test_a_forced_revoke_needs_only_the_delete_permission(site: Site) -> None:
+    site.zk.Lock("/guarded").acquire()
+    site.zk.set_acls("/guarded", [make_acl("world", "anyone", read=True, delete=True)])
+    site.terminal(f"quorate revoke /guarded --force --reason why -s {site.address}")
+    assert site.zk.get_children("/guarded") == []
 
 
 def test_a_missed_deadline_is_a_failure(page: Page, site: Site) -> None:

@@ -124,15 +124,15 @@ pub(crate) async fn revoke(cli: &Cli, given: &Revoke) -> Result<(), Failure> {
     let line = line::read(client, &asked.path).await?;
     let holder = asked.holder(&line, given.id.as_ref())?;
     if given.force {
-        let (who, path) = (escaped(&holder.identity), escaped(&asked.path));
+        let who = match &*holder.identity {
+            "" => format!("session {:#x}", holder.session),
+            identity => escaped(identity).into_owned(),
+        };
+        let path = escaped(&asked.path);
         cli.confirm(&format!(
             "Forcibly revoke {path} from {who}? Its process may keep running alongside the next holder."
         ))?;
-        if !given.reason.is_empty() {
-            // Only for the holder's log and the history: the lock is broken whether or not the request arrives.
-            let _asked = revoke_holder(client, &holder.path, &given.reason).await;
-        }
-        delete_holder(client, &holder.path).await?;
+        delete_holder(client, &holder.path, &given.reason).await?;
         cli.output
             .done(&holder.identity, &format!("{who} has lost {path}"))?;
         return Ok(());

@@ -57,8 +57,12 @@ fn after<'a>(text: &'a str, what: &str) -> Option<&'a str> {
 pub(crate) fn revoke(holder: &str, reason: &str) -> String {
     match is_curators(holder) || reason.is_empty() {
         true => REVOKE.to_owned(),
-        false => format!("{REVOKE} {reason}"),
+        false => with_reason(reason),
     }
+}
+
+pub(crate) fn with_reason(reason: &str) -> String {
+    format!("{REVOKE} {reason}")
 }
 
 /// The data that asks a leader to hand over to a candidate.

@@ -7,7 +7,7 @@ use crate::lock::layout::companion::mark_of;
 use crate::lock::layout::mark::{is_curators, split_mark};
 use crate::lock::layout::naming::{Parsed, Role};
 use crate::lock::layout::record::Record;
-use crate::lock::layout::request::{may_obey, revoke, revoked};
+use crate::lock::layout::request::{may_obey, revoke, revoked, with_reason};
 use crate::lock::wait_queue::contenders::{self, Contenders};
 use crate::shared::directory::Kind;
 
@@ -89,12 +89,25 @@ async fn is_lookalike(client: &Client, lock: &str, name: &str) -> Result<bool, E
     }
 }
 
+/// The child that a transaction creates and deletes, so that no reader sees it. Not a stable API.
+pub const FILLER: &str = "quorate-filler";
+
 /// Breaks a lock: deletes the holder's `znode` and its companion, if they exist. Not a stable API.
+///
+/// A `reason` reaches the holder if its library reads requests, and the lock's history if this client may create a child of
+/// the lock. The lock is broken either way.
 ///
 /// # Errors
 ///
 /// Client errors.
-pub async fn delete_holder(client: &Client, znode: &str) -> Result<(), quorate_client::Error> {
+pub async fn delete_holder(
+    client: &Client,
+    znode: &str,
+    reason: &str,
+) -> Result<(), quorate_client::Error> {
+    if !reason.is_empty() {
+        let _asked = revoke_holder(client, znode, reason).await;
+    }
     let (lock, name) = znode.rsplit_once('/').unwrap_or(("", znode));
     let mut paths = Vec::new();
     if let Some((mark, _)) = split_mark(name) {
@@ -109,13 +122,19 @@ pub async fn delete_holder(client: &Client, znode: &str) -> Result<(), quorate_c
         paths.extend(companions.map(|name| format!("{lock}/{name}")));
     }
     paths.push(znode.to_owned());
+    // Servers find the reason in the transaction. In the holder's znode, it would use up the watch of a LeaderLatch behind it.
+    let (filler, mut has_reason) = (format!("{lock}/{FILLER}"), !reason.is_empty());
     while !paths.is_empty() {
-        let deletes = paths
+        let mut deletes = paths
             .iter()
             .fold(client.transaction(), |all, it| all.delete(it));
+        if has_reason {
+            deletes = deletes.create(&filler, with_reason(reason)).delete(&filler);
+        }
         let Err(error) = deletes.await else { break };
         match error.target().index().filter(|at| *at < paths.len()) {
             Some(gone) if error.is(Reason::NoNode) => drop(paths.remove(gone)),
+            None if has_reason && error.reason().is_some() => has_reason = false,
             _ => return Err(error),
         }
     }
