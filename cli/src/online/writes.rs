@@ -174,7 +174,9 @@ impl Writes {
                 acl,
             }) => match sent.await {
                 Ok(_) => self.written.created += 1,
-                Err(error) if error.is(Reason::NodeExists) => self.on_existing(&path, &data, acl),
+                Err(error) if self.exists(&path, &error).await => {
+                    self.on_existing(&path, &data, acl)
+                }
                 Err(error) => return Err(error),
             },
             Some(Write::Overwrite {
@@ -200,6 +202,12 @@ impl Writes {
             }
         }
         Ok(())
+    }
+
+    /// Returns true if a znode exists whose creation has failed with `error`. Servers check the parent's ACL first.
+    async fn exists(&self, path: &str, error: &Error) -> bool {
+        error.is(Reason::NodeExists)
+            || error.is(Reason::NoAuth) && matches!(self.client.exists(path).await, Ok(Some(_)))
     }
 
     fn on_existing(&mut self, path: &str, data: &[u8], acl: Vec<AclEntry>) {
