@@ -75,6 +75,15 @@ fn a_client_without_credentials_fills_read_only_parents() {
 }
 
 #[test]
+fn a_repeat_skips_the_children_of_read_only_parents() {
+    let scene = with_read_only_tree("");
+    scene.out("cp /app /copy", 0);
+    scene.out("cp /app /copy --missing", 0);
+    scene.out("import $/app.jsonl --path /copy", 0);
+    assert_complete(&scene, "/copy");
+}
+
+#[test]
 fn a_killed_import_admits_nobody_at_its_address() {
     let superuser = digest_id(b"super:secret");
     let scene = with_read_only_tree(&format!(
