@@ -20,6 +20,9 @@ use crate::proposers;
 use crate::replay::{Effect, Replay};
 use crate::tree::{Change, Tree, Znode, permits};
 
+/// A failed create of this path replaces an extended write in the log, unless all members are known to support those.
+pub(crate) const REJECTED_PATH: &str = "/zookeeper/rejected-extended-write";
+
 /// Errors that a server may return before a request reaches the log.
 const LOCAL_REFUSALS: [ErrorCode; 10] = [
     ErrorCode::SystemError,
@@ -503,7 +506,10 @@ fn is_local(error: ErrorCode) -> bool {
 fn asks_for(command: &LogCommand, operation: &Operation) -> bool {
     match command {
         LogCommand::Write { session, write, .. } => {
-            *session == operation.session && is_same_write(&operation.request, write)
+            let is_replaced = operation.request.is_extended()
+                && matches!(write, Request::Create { path, .. } if &**path == REJECTED_PATH);
+            *session == operation.session
+                && (is_replaced || is_same_write(&operation.request, write))
         }
         LogCommand::Close { session } => {
             *session == operation.session && operation.request == Request::CloseSession

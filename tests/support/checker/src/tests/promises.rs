@@ -9,6 +9,7 @@ use crate::history::{
     Outcome, PartResult, Reply, Request, SessionRecord, SessionStep, WatchEvent, WatchList,
 };
 use crate::judge::ROOM_NOTICED_IN;
+use crate::oracle::REJECTED_PATH;
 use crate::{Promise, check};
 
 use super::world::{STEP, World};
@@ -421,6 +422,29 @@ fn an_unanswered_extended_write_may_be_skipped() {
     world.ask_in_vain(one, set("/a", "second"), true);
     world.resume(one, 2).unwrap();
     assert_clean(&world.finish());
+}
+
+#[test]
+fn only_an_extended_write_may_be_replaced_by_a_failed_create() {
+    let (mut world, one) = one_client();
+    world.ask(one, create("/a"));
+    let replacement = Request::Create {
+        path: REJECTED_PATH.into(),
+        data: Data::default(),
+        kind: CreateKind::Persistent,
+        acl: Some(Vec::new()),
+        with_stat: true,
+    };
+    world.ask_in_vain(one, replacement, true);
+    let mut history = world.finish();
+    history.operations[1].request = Request::SetAcl {
+        path: "/a".into(),
+        acl: vec![AclEntry::open().inherited()],
+        version: -1,
+    };
+    assert_clean(&history);
+    history.operations[1].request = set("/a", "plain");
+    assert_broken(&history, Promise::NothingIsDoneTwice);
 }
 
 #[test]
