@@ -174,7 +174,7 @@ impl Writes {
                 acl,
             }) => match sent.await {
                 Ok(_) => self.written.created += 1,
-                Err(error) if self.exists(&path, &error).await => {
+                Err(error) if exists(&self.client, &path, &error).await => {
                     self.on_existing(&path, &data, acl)
                 }
                 Err(error) => return Err(error),
@@ -204,12 +204,6 @@ impl Writes {
         Ok(())
     }
 
-    /// Returns true if a znode exists whose creation has failed with `error`. Servers check the parent's ACL first.
-    async fn exists(&self, path: &str, error: &Error) -> bool {
-        error.is(Reason::NodeExists)
-            || error.is(Reason::NoAuth) && matches!(self.client.exists(path).await, Ok(Some(_)))
-    }
-
     fn on_existing(&mut self, path: &str, data: &[u8], acl: Vec<AclEntry>) {
         if !self.overwrites {
             self.written.existing += 1;
@@ -222,4 +216,10 @@ impl Writes {
             wanted: acl,
         });
     }
+}
+
+/// Returns true if a znode exists whose creation has failed with `error`. Servers check the parent's ACL first.
+async fn exists(client: &Client, path: &str, error: &Error) -> bool {
+    error.is(Reason::NodeExists)
+        || error.is(Reason::NoAuth) && matches!(client.exists(path).await, Ok(Some(_)))
 }
