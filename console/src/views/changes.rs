@@ -153,6 +153,7 @@ fn undo(row: &Row, options: &str) -> Markup {
         false => format!("quorate undo {path} --before {before:#x}{scope} {options}"),
     };
     html! {
+        @if row.spans_others { "Another client changed this subtree during the delete, and this undoes that too. " }
         @if row.may_be_cut { "It may have begun before this page's history. This lists its zxid, for " code { "--before" } ":" }
         div.command { code { (command) } (copy(&command)) }
     }

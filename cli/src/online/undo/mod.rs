@@ -187,6 +187,16 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     say(&format!("  if interrupted: {resume}"));
     summarize(&plan, if given.dry_run { 0 } else { NAMED_MAX });
     warn_of_earlier_deletes(&sequel);
+    if let Work::Tree(tree) = &work
+        && let outdated @ [first, ..] = &tree.outdated()[..]
+    {
+        say(&format!(
+            "warning: {} of the znodes to create, such as {}, changed between this moment and their deletion; the plan \
+             restores their earlier data and ACL",
+            outdated.len(),
+            escaped(first)
+        ));
+    }
     if given.dry_run {
         return cli.output.rows(&plan).map(|()| Exit::Graceful);
     }

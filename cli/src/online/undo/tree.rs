@@ -169,6 +169,13 @@ impl Tree {
         applied
     }
 
+    /// The missing znodes that the plan restores without the changes between the moment and their deletion.
+    pub(super) fn outdated(&self) -> Vec<&str> {
+        let missing = self.plan.restores.iter().filter(|it| it.live.is_none());
+        let changed = missing.filter(|it| it.old.was_changed);
+        changed.map(|it| &*it.old.path).collect()
+    }
+
     async fn live(&self) -> Result<Live, Error> {
         let client = &self.client;
         unthrottled(|| client.sync("/")).await?;
@@ -236,13 +243,14 @@ fn olds(client: &Client, past: &Excerpt, ancestors: &[&str], top: &str) -> Vec<O
                 .collect()
         };
         let highest = sequel.highest.get(absolute).copied().unwrap_or_default();
+        let then = Numbers::new(znode.version, znode.aversion, znode.children_created);
         Old {
             path: path.into(),
             data: Value::of(znode.data.unwrap_or_default(), past.has_digests),
             acl: Arc::clone(acls.entry(znode.acl).or_insert_with(entries)),
             kind: znode.kind,
-            numbers: Numbers::new(znode.version, znode.aversion, znode.children_created)
-                .max(highest),
+            numbers: then.max(highest),
+            was_changed: highest.version > then.version || highest.acl_version > then.acl_version,
             retyped: sequel.retyped.get(absolute).copied(),
             is_outer: false,
         }

@@ -39,6 +39,8 @@ pub(super) struct Old {
     pub(super) kind: ZnodeKind,
     /// The highest that it had then or since, and above the versions that it had with other content.
     pub(super) numbers: Numbers,
+    /// Its data or its ACL was changed after the moment.
+    pub(super) was_changed: bool,
     /// The `czxid` of a znode of another type that has taken its place.
     pub(super) retyped: Option<i64>,
     /// True for the existing parent of a restored sequential znode. Only its counter is restored.

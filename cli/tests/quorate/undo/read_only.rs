@@ -75,6 +75,23 @@ fn a_client_without_credentials_fills_read_only_parents() {
 }
 
 #[test]
+fn undo_names_a_znode_whose_acl_changed_before_its_delete() {
+    let scene = Scene::start("");
+    for line in ["create -p /app/secret x", "create /app/tmp", "rm /app/tmp"] {
+        scene.out(line, 0);
+    }
+    let moment = scene.deleted_at("/app/tmp", "$/zoo.cfg");
+    scene.out("acl set /app/secret ip:127.0.0.1:cdrwa --yes", 0);
+    scene.out("rm -r -y /app", 0);
+    let plan = scene.run(&format!(
+        "undo /app --from $/zoo.cfg --before {moment} --dry-run"
+    ));
+    let messages = String::from_utf8(plan.stderr).unwrap();
+    let mut warnings = messages.lines().filter(|it| it.contains("warning"));
+    assert!(warnings.any(|it| it.contains("/app/secret")), "{messages}");
+}
+
+#[test]
 fn a_repeat_skips_the_children_of_read_only_parents() {
     let scene = with_read_only_tree("");
     scene.out("cp /app /copy", 0);

@@ -7,11 +7,9 @@ use quorate_protocol::extension::Changed;
 
 /// Deletes below a deeper znode keep their own rows, which bounds the work for one path.
 const DEPTH_MAX: usize = 64;
-/// Deletes that are further apart are not one recursive delete.
-const PAUSE_MAX_MS: i64 = 60_000;
-/// The same if another session has changed the subtree between them, which the row's command takes back too, or if
-/// the server has forgotten who deleted.
-const DISTURBED_PAUSE_MAX_MS: i64 = 5_000;
+/// Deletes that are further apart are not one recursive delete. The row's command takes back whatever happened between them,
+/// including changes of ACLs, which the history lacks.
+const PAUSE_MAX_MS: i64 = 5_000;
 /// A delete that seems to begin this few zxids after the history does may have begun earlier.
 const EDGE_ZXIDS: i64 = 1000;
 
@@ -29,6 +27,8 @@ pub(super) struct Row {
     pub(super) has_text: bool,
     /// The delete may have begun before the history does.
     pub(super) may_be_cut: bool,
+    /// Another session changed the subtree during the delete, and the row's command takes that back too.
+    pub(super) spans_others: bool,
     /// That of the first change.
     origin: Origin,
     /// Another session has changed the subtree since the change that is being added, and before `first`.
@@ -40,7 +40,7 @@ impl Row {
     fn includes(&self, zxid: Zxid, (session, time): Origin) -> bool {
         let pause = self.origin.1.zip(time).map(|(next, this)| next - this);
         let is_near = match self.is_disturbed || session.is_none() {
-            true => pause.is_some_and(|ms| ms <= DISTURBED_PAUSE_MAX_MS),
+            true => pause.is_some_and(|ms| ms <= PAUSE_MAX_MS),
             false => pause.is_none_or(|ms| ms <= PAUSE_MAX_MS),
         };
         zxid == self.first || is_near && (session.is_none() || self.is_by(session))
@@ -89,7 +89,8 @@ impl Rows {
         for (top, at) in tops {
             let row = &mut self.all[at];
             if is_delete && top != path && row.includes(change.zxid, origin) {
-                (row.first, row.origin, row.is_disturbed) = (change.zxid, origin, false);
+                (row.first, row.origin) = (change.zxid, origin);
+                row.spans_others |= std::mem::take(&mut row.is_disturbed);
                 row.count += 1;
                 row.has_text |= has_text;
                 return;
@@ -108,6 +109,7 @@ impl Rows {
             has_text,
             origin,
             is_disturbed: false,
+            spans_others: false,
             may_be_cut: false,
             change,
         });
@@ -157,7 +159,7 @@ mod tests {
             let found = rows(&[("-/a/x", 1, 0), between, ("-/a", 1, 0)]);
             assert_eq!(found[0], ("/a".to_owned(), count), "{between:?}");
         }
-        assert_eq!(rows(&[("-/a/x", 1, 0), ("-/a", 1, 61)]).len(), 2);
+        assert_eq!(rows(&[("-/a/x", 1, 0), ("-/a", 1, 8)]).len(), 2);
         assert_eq!(rows(&[("-/a/x", 0, 0), ("-/a", 0, 0)]).len(), 1);
         assert_eq!(rows(&[("-/a/x", 0, 0), ("-/a", 0, 30)]).len(), 2);
     }

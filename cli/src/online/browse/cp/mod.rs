@@ -274,7 +274,7 @@ fn interrupted(failure: Failure, counts: &Counts) -> Failure {
         written => Failure::new(
             failure.exit,
             format!(
-                "{}; {} copied before the failure: resume with --missing",
+                "{}; {} copied before the failure: resume with --missing, as the superuser if a read-only znode is incomplete",
                 failure.message,
                 words::znodes(written)
             ),
