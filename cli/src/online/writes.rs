@@ -175,7 +175,7 @@ impl Writes {
             }) => match sent.await {
                 Ok(_) => self.written.created += 1,
                 Err(error) if exists(&self.client, &path, &error).await => {
-                    self.on_existing(&path, &data, acl)
+                    self.on_existing(&path, &data, acl);
                 }
                 Err(error) => return Err(error),
             },
