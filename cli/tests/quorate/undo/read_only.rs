@@ -1,9 +1,10 @@
 //! `undo`, `cp` and `import` fill a read-only parent, and admit nobody else to it.
 
 use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use super::*;
+use crate::environment::isolated;
 
 const OWNER: &str = "--auth digest:ann:secret";
 
@@ -33,7 +34,7 @@ fn assert_complete(scene: &Scene, top: &str) {
 /// Kills an import into `/copy` that has created only the top znode.
 fn kill_import(scene: &Scene, flags: &str) {
     let lines = fs::read_to_string(scene.folder.path().join("app.jsonl")).unwrap();
-    let mut import = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let mut import = isolated(env!("CARGO_BIN_EXE_quorate"))
         .args([
             "import",
             "-",
