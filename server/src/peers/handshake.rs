@@ -153,12 +153,13 @@ impl Refusal {
         }
     }
 
-    /// Refuses a connection that was meant for server `expected` of the ensemble `cluster`, but has reached `found`.
-    pub(super) fn for_wrong_server(cluster: u64, expected: u64, found: PeerIdentity) -> Self {
+    /// Refuses a connection that `from` has meant for server `expected`, but that has reached `found`.
+    pub(super) fn for_wrong_server(from: PeerIdentity, expected: u64, found: PeerIdentity) -> Self {
+        let (caller, cluster) = (from.server, from.cluster);
         let (server, theirs) = (found.server, found.cluster);
         let reason = match theirs == cluster {
             true => format!(
-                "server {server} responded at the address of server {expected}: check the addresses"
+                "server {server} responded at the address of server {expected}: check the addresses on server {caller}"
             ),
             false => format!(
                 "the server at the address of server {expected} has data of another ensemble: it is server {server} of \

@@ -423,7 +423,7 @@ impl<S: Service> PeerPort<S> {
             return Err(starting());
         };
         if hello.to != me.server {
-            return Err(Refusal::for_wrong_server(hello.from.cluster, hello.to, me));
+            return Err(Refusal::for_wrong_server(hello.from, hello.to, me));
         }
         self.policy.admit(hello.from)?;
         if self.service.get().is_none() {

@@ -281,8 +281,8 @@ impl Target {
         check: Option<&dyn HostCheck>,
     ) -> Result<(), Refusal> {
         if host.server != self.server {
-            let cluster = self.policy.own_identity().unwrap_or(host).cluster;
-            return Err(Refusal::for_wrong_server(cluster, self.server, host));
+            let from = self.policy.own_identity().unwrap_or(host);
+            return Err(Refusal::for_wrong_server(from, self.server, host));
         }
         if let Some(check) = check {
             check.check(host).await?;
