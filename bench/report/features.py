@@ -56,9 +56,9 @@ def features(run: dict[str, Samples]) -> str:
         "Taking and releasing a lock or a permit needs at least two round trips, and taking an item needs one.",
         table(["Rust recipes", "Quorate", "Curator on ZooKeeper"], lines(run["recipes"], RECIPES, both)),
         (
-            "The libraries and their clients' plain locks use the same Quorate servers, with default options and empty\n"
-            "work. Orders have a 5 ms round trip. Handovers [cost more](recipes/libraries.md#size-and-speed) than a\n"
-            "plain lock's."
+            "The libraries and their clients' plain locks use the same Quorate servers, with default options and\n"
+            "empty work. Orders have a 5 ms round trip. Handovers [cost more](recipes/libraries.md#size-and-speed)\n"
+            "than a plain lock's."
         ),
         table(["Libraries", "Quorate's lock", "Plain lock"], lines(run["libraries"], LIBRARIES, ["library", "plain"])),
         (
