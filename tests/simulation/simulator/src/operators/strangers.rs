@@ -204,10 +204,16 @@ impl Operator {
                 return None;
             }
         };
-        let running = &strangers[..count];
+        // Empty servers of `quorate serve` bootstrap automatically only if all of them run.
+        let needs_all =
+            kin == Kin::Unrelated && self.habits.autocreate && !self.habits.has_etcd_flags;
+        let running = &strangers[..if needs_all { strangers.len() } else { count }];
         running.iter().for_each(|it| self.start(*it));
         if !self.until(RECOVERY, |it| it.serve(running)).await {
             self.violation(format!("the {kin:?} strangers do not become an ensemble"));
+        }
+        if running.len() > count {
+            self.stop_these(&running[count..]).await;
         }
         Some(strangers)
     }
