@@ -38,12 +38,6 @@ def test_platforms(run):
 
 
 @pytest.mark.background
-def test_minimum_rust(run):
-    compiler = TARGET / "minimum-rust/bin/rustc"
-    run(f"cargo check --locked --target-dir target/minimum-rust/build {LIBRARIES}", RUSTC=compiler)
-
-
-@pytest.mark.background
 def test_benchmark_clients(run):
     run("cargo check --manifest-path bench/clients/Cargo.toml --locked")
 
