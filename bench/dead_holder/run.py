@@ -118,7 +118,7 @@ def start_setups(options: argparse.Namespace, directory: Path, cleanup: contextl
     binary, stamp = options.quorate, str(directory / "stamp")
     jars = ":".join(f"{JARS_DIRECTORY}/{jar}.jar" for jar in JARS.split())
     server_jars = options.zookeeper_classpath or f"{JARS_DIRECTORY}/slf4j-simple.jar:{jars}"
-    subprocess.run(["cc", "-O2", "-o", stamp, HERE / "stamp.c"], check=True)
+    subprocess.run(["cc", "-std=gnu23", "-O2", "-o", stamp, HERE / "stamp.c"], check=True)
     subprocess.run(["javac", "-nowarn", "-cp", jars, "-d", directory, HERE / "Candidate.java"], check=True)
 
     def serve(name: str, port: int, *command: str) -> None:

@@ -5,8 +5,7 @@
 #include <stdio.h>
 #include <time.h>
 
-int main(int argc, char **argv) {
-    (void)argv;
+int main(int argc, char **) {
     if (argc > 1 && getchar() == EOF) {
         return 1;
     }

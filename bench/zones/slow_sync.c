@@ -19,8 +19,8 @@
 #include <unistd.h>
 
 /* Further calls wait in the kernel until one of these is released. */
-#define HELD_MAX 256
-#define SECOND_NS 1000000000LL
+constexpr size_t HELD_MAX = 256;
+constexpr int64_t SECOND_NS = 1'000'000'000;
 
 static int64_t now_ns(void) {
     struct timespec now;

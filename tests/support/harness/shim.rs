@@ -23,7 +23,8 @@ pub(crate) fn compile(source: &str, flags: &[&str], to: &Path) -> io::Result<()>
         .join("support/harness")
         .join(source);
     let mut cc = inheriting("cc");
-    succeed(cc.arg(source).arg("-O1").args(flags).arg("-o").arg(to))
+    cc.args(["-std=gnu23", "-O1"]);
+    succeed(cc.arg(source).args(flags).arg("-o").arg(to))
         .map(drop)
         .map_err(|error| {
             io::Error::other(format!("the C compiler (cc) is missing or failed: {error}"))
