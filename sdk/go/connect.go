@@ -114,7 +114,7 @@ func (s *settings) serverList() (servers []string, err error) {
 	if strings.Contains(list, "/") {
 		return nil, fmt.Errorf("the server list %q has a chroot, which go-zookeeper does not support: remove it, and put it before each path", list)
 	}
-	for _, server := range strings.Split(list, ",") {
+	for server := range strings.SplitSeq(list, ",") {
 		if server = strings.TrimSpace(server); !strings.Contains(server, ":") || strings.HasSuffix(server, "]") {
 			server += ":" + strconv.Itoa(zk.DefaultPort)
 		}

@@ -58,11 +58,11 @@ func newContender(t *tenure, limit time.Duration) *contender {
 }
 
 func isTransient(err error) bool {
-	var network net.Error
+	_, isNetwork := errors.AsType[net.Error](err)
 	known := []error{zk.ErrConnectionClosed, zk.ErrNoServer, zk.ErrClosing, zk.ErrSessionExpired, zk.ErrSessionMoved}
 	// go-zookeeper has no values for ConnectionLoss, OperationTimeout, NotReadOnly and Throttled.
 	unnamed := []string{"unknown error: -4", "unknown error: -7", "unknown error: -119", "unknown error: -127"}
-	return err != nil && (slices.Contains(known, err) || errors.As(err, &network) || slices.Contains(unnamed, err.Error()))
+	return err != nil && (slices.Contains(known, err) || isNetwork || slices.Contains(unnamed, err.Error()))
 }
 
 func (c *contender) run() {
@@ -384,10 +384,8 @@ func (c *contender) waitBehind(nearest child) error {
 		return err
 	}
 	defer c.line.witness()()
-	expired := time.NewTimer(c.remaining())
-	defer expired.Stop()
 	select {
-	case <-expired.C:
+	case <-time.After(c.remaining()):
 		// A silent watch may mean an outage. A response proves that it does not, and follows any earlier event.
 		if _, err := c.conn.Sync(c.path); err != nil || isClosed(changed) {
 			return err

@@ -35,10 +35,10 @@ func pipeline(first, second func()) {
 		second()
 		return
 	}
-	done := make(chan struct{})
-	go func() { defer close(done); second() }()
+	var other sync.WaitGroup
+	other.Go(second)
 	first()
-	<-done
+	other.Wait()
 }
 
 // look lists the contenders, in the round trip of first if that is given. Only a path that is known to belong to this recipe
@@ -79,17 +79,13 @@ func (t *target) withoutNested(l *line, names []string) ([]string, error) {
 		}
 		return true
 	})
-	for len(unread) > 0 {
-		batch := unread[:min(len(unread), readsMax)]
-		unread = unread[len(batch):]
+	for batch := range slices.Chunk(unread, readsMax) {
 		exists, stats, errs := make([]bool, len(batch)), make([]*zk.Stat, len(batch)), make([]error, len(batch))
 		var requests sync.WaitGroup
 		for at, name := range batch {
-			requests.Add(1)
-			go func() {
-				defer requests.Done()
+			requests.Go(func() {
 				exists[at], stats[at], errs[at] = t.session.conn.Exists(t.path + "/" + name)
-			}()
+			})
 		}
 		requests.Wait()
 		for at, name := range batch {

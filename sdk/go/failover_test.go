@@ -39,7 +39,7 @@ func TestSlowWritesPreventAMoveOnlyThroughOneAddress(t *testing.T) {
 
 func TestProbesAreClassified(t *testing.T) {
 	for reply, want := range map[string]bool{
-		"Zookeeper version: 3\n":                                      true,
+		"Zookeeper version: 3\n": true,
 		"srvr is not executed because it is not in the whitelist.\n":  true,
 		"This ZooKeeper instance is not currently serving requests\n": false,
 		"Zookeeper version: 3\nMode: follower\nLeader: unknown\n":     false,

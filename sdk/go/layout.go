@@ -103,16 +103,12 @@ func (r *record) with(changes map[string]any) *record {
 
 // encode writes the recipe first, by which the servers recognize a record.
 func (r *record) encode() []byte {
-	keys := make([]string, 0, len(r.fields))
-	for key := range r.fields {
-		if key != "recipe" {
-			keys = append(keys, key)
-		}
-	}
-	slices.Sort(keys)
 	// json.Marshal would validate every value again, on each handover.
 	data := fmt.Appendf(make([]byte, 0, 512), `{"recipe":%q`, r.recipe)
-	for _, key := range keys {
+	for _, key := range slices.Sorted(maps.Keys(r.fields)) {
+		if key == "recipe" {
+			continue
+		}
 		quoted, _ := json.Marshal(key)
 		data = append(append(data, ','), quoted...)
 		data = append(append(data, ':'), r.fields[key]...)

@@ -101,7 +101,7 @@ func (t *target) checkCallback() error {
 	}
 	// The callback of another connection is harmless, so the frame must have this one as its receiver.
 	receiver := fmt.Appendf(nil, "(%p,", t.session.conn)
-	for _, frame := range bytes.Split(debug.Stack(), []byte("\n")) {
+	for frame := range bytes.SplitSeq(debug.Stack(), []byte("\n")) {
 		if bytes.Contains(frame, []byte("/zk.(*Conn).")) && bytes.Contains(frame, receiver) {
 			return fmt.Errorf("%w: %s is used in the connection's event callback, which blocks its responses: start a goroutine", ErrDeadlock, t.path)
 		}

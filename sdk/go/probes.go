@@ -35,10 +35,7 @@ func startProbes(dial zk.Dialer, current string, servers []string, moves int, li
 	round := &probes{servers: servers, cancel: cancel}
 	isSingle := slices.Equal(slices.Compact(slices.Clone(servers)), []string{current})
 	if isSingle {
-		servers = make([]string, balancerProbes+moves%2)
-		for at := range servers {
-			servers[at] = current
-		}
+		servers = slices.Repeat([]string{current}, balancerProbes+moves%2)
 	} else if len(servers) > 0 && !slices.Contains(servers, current) {
 		servers = append(slices.Clone(servers), current)
 	}
@@ -88,8 +85,7 @@ func isServing(reply string) bool {
 }
 
 func isClosedByPeer(err error) bool {
-	var failed *net.OpError
-	if errors.As(err, &failed) && failed.Op != "dial" {
+	if failed, isNetwork := errors.AsType[*net.OpError](err); isNetwork && failed.Op != "dial" {
 		return !failed.Timeout() && !errors.Is(err, net.ErrClosed)
 	}
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)

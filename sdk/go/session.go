@@ -87,13 +87,11 @@ func (s *session) confirmedAt() time.Duration {
 
 // await returns true if the event comes within limit, and before the connection is closed.
 func (s *session) await(event <-chan struct{}, limit time.Duration) bool {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
 	select {
 	case <-event:
 		return true
 	case <-s.closed:
-	case <-timer.C:
+	case <-time.After(limit):
 	}
 	return false
 }
@@ -230,12 +228,10 @@ func notify(event chan<- struct{}) {
 
 // await returns true if the event comes within limit.
 func await(event <-chan struct{}, limit time.Duration) bool {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
 	select {
 	case <-event:
 		return true
-	case <-timer.C:
+	case <-time.After(limit):
 		return isClosed(event)
 	}
 }

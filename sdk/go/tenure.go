@@ -102,8 +102,8 @@ func (t *tenure) run(limit time.Duration, work Work) (err error) {
 // isInterruption returns true for the errors of a cancelled call and of a killed command.
 // Other errors are never wrapped after a graceful stop, because programs compare them with ==.
 func isInterruption(err error) bool {
-	var exit *exec.ExitError
-	return errors.Is(err, context.Canceled) || errors.As(err, &exit) && exit.ExitCode() < 0
+	exit, hasExited := errors.AsType[*exec.ExitError](err)
+	return errors.Is(err, context.Canceled) || hasExited && exit.ExitCode() < 0
 }
 
 // begin waits for the lock, and returns the token if the work may start.

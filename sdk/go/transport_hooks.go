@@ -116,8 +116,8 @@ func (t *hookTransport) onFailure(address string, err error) {
 	if _, hasStarted := t.negotiated(); hasStarted {
 		return
 	}
-	var failed *net.OpError
-	if errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, &failed) && failed.Op == "remote error" {
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	if failed, isNetwork := errors.AsType[*net.OpError](err); isUntrusted || isNetwork && failed.Op == "remote error" {
 		t.rejections[address] = true
 		t.lastCause = fmt.Errorf("the TLS handshake with %s has failed: %w: check %s", address, err, t.security)
 		if len(t.rejections) >= t.hosts.Len() {

@@ -23,16 +23,12 @@ func (c *contender) wait() error {
 	var overdue, expired <-chan time.Time
 	var busy <-chan struct{}
 	if c.limit != noLimit {
-		timer := time.NewTimer(max(c.limit, c.session.timeout()))
-		defer timer.Stop()
-		overdue = timer.C
+		overdue = time.After(max(c.limit, c.session.timeout()))
 	}
 	if c.session.lines.enter(c) {
 		go c.run()
 	} else if c.limit != noLimit {
-		timer := time.NewTimer(c.limit)
-		defer timer.Stop()
-		expired = timer.C
+		expired = time.After(c.limit)
 	}
 	defer c.leaveLine()
 	wasBusy := c.line.whenBusy()

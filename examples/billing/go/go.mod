@@ -1,6 +1,6 @@
 module billing
 
-go 1.22
+go 1.27
 
 require (
 	github.com/go-zookeeper/zk v1.0.4
