@@ -1,5 +1,5 @@
 module quorate/tests/compatibility/recipes/fencing
 
-go 1.25.0
+go 1.27
 
 require github.com/go-zookeeper/zk v1.0.4
