@@ -112,7 +112,7 @@ benchmarks *arguments: zookeeper-jars
     sdk/check drivers
     go mod download -C bench/free_lock
     cargo build --locked --profile dist -p quorate-cli -p quorate-bench
-    PATH="$PWD/target/ci-python/bin:$PATH" python3 -m bench.report --etcd-tools "$(tests/compatibility/etcd/install-etcd v3.7.5)" --zookeeper-jars target/gray-zookeeper {{arguments}}
+    PATH="$PWD/target/ci-python/bin:$PATH" python3 -m bench.report --etcd-tools "$(tests/compatibility/etcd/install-etcd)" --zookeeper-jars target/gray-zookeeper {{arguments}}
 
 # Run quorate-bench with the given arguments
 bench *arguments:

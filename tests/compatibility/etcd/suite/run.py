@@ -2,7 +2,7 @@
 """Runs the process tests of etcd that tests.txt lists, against a link to Quorate that is named `etcd`.
 
 Fails if a test that the list expects to pass does not. The tests use fixed ports, so each runs in new network and PID
-namespaces that have only loopback. Requires Go 1.26, iproute2, curl, and root or user namespaces.
+namespaces that have only loopback. Requires Go 1.27, iproute2, curl, and root or user namespaces.
 
   QUORATE_BIN   the server (default: target/debug/quorate)
 """
@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[3]
-MODULE = "go.etcd.io/etcd/tests/v3@v3.7.4"
+MODULE = "go.etcd.io/etcd/tests/v3@v3.7.5"
 TIMEOUT_S = 300
 # These need half of their own 15 s timeout on an idle machine, also with etcd, so nothing runs beside them.
 ALONE = {"TestCtlV3AuthFromKeyPerm"}
