@@ -1,7 +1,5 @@
 """Instances of a billing service, each in its own process group and with its own link to the ensemble."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

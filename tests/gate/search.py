@@ -83,7 +83,7 @@ def server(run: Runner) -> Path:
     """Returns the release's binary if it was built from these sources, and otherwise builds one."""
     try:
         return artifacts.verify() / "bin/quorate"
-    except (FileNotFoundError, artifacts.Unusable):
+    except FileNotFoundError, artifacts.Unusable:
         return builds.optimized_binary(run)
 
 

@@ -1,7 +1,6 @@
 """`connect`: its variables, its errors, and how its client finds a server."""
 
 import contextlib
-import inspect
 import select
 import socket
 import subprocess
@@ -16,10 +15,6 @@ from quorate_locks import InvalidSettings, Lock, Unavailable
 from quorate_locks._runtime import Runtime
 from quorate_locks.testing import find_binary
 from support import LIMIT_S, logged, take, wait_until
-
-needs_host_names = pytest.mark.skipif(
-    "check_hostname" not in inspect.signature(KazooClient).parameters, reason="kazoo 2.10 passes no host name"
-)
 
 
 @pytest.fixture(scope="module")
@@ -103,7 +98,6 @@ def test_a_setting_that_cannot_be_honoured_is_an_error(dial, ensemble, monkeypat
     assert "secret" not in str(raised.value)
 
 
-@needs_host_names
 def test_tls_verifies_the_host(dial, secured, path):
     assert take(Lock(dial(secured.tls, secured.files), path))
     with pytest.raises(InvalidSettings, match="use_ssl"):

@@ -164,7 +164,7 @@ def test_anyios_cancellation_reaches_a_thread_and_is_not_repeated(client, path):
 
 
 def test_a_thread_that_obeys_the_signal_logs_no_error(client, path, caplog):
-    """Python 3.14 logs the exception of a shielded future."""
+    """asyncio logs the exception of a shielded future."""
     lock, is_cancelled = Lock(client, path), threading.Event()
 
     def blocking(lease):

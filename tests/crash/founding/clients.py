@@ -25,7 +25,7 @@ def http_request(port: int, path: str, body: object = None) -> bytes | None:
         connection.request(*(("GET", path) if body is None else ("POST", path, json.dumps(body))))
         response = connection.getresponse()
         return response.read() if response.status == 200 else None
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     finally:
         connection.close()
@@ -70,7 +70,7 @@ def _zookeeper_call(port: int, *requests: tuple[int, bytes]) -> tuple[int, bytes
                     return None
             connection.send(_sized(struct.pack(">ii", len(requests) + 1, CLOSE_SESSION)))
             return zxid, response[16:]
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
 
 

@@ -102,7 +102,7 @@ class Process:
             return 0
         try:
             status = Path(f"/proc/{self._child.pid}/status").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return 0
         return int(status.partition("TracerPid:")[2].split()[0])
 
@@ -120,7 +120,7 @@ class Process:
 
         threading.Thread(target=keep_running, daemon=True).start()
 
-    def delay_syncs(self, seconds: int, log: Path) -> "Process":
+    def delay_syncs(self, seconds: int, log: Path) -> Process:
         """Delays every sync of this process until the returned process is killed."""
         options = ["-e", "trace=fsync,fdatasync", "-e", f"inject=fsync,fdatasync:delay_enter={seconds}s"]
         return Process(["strace", "-f", "-p", self._child.pid, *options], log)

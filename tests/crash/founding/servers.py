@@ -195,7 +195,7 @@ class EtcdMember(Server):
     """`quorate etcd`, or etcd."""
 
     # It also listens at this member's peer address, as if it had been given that IP address.
-    borrows_from: "EtcdMember | None" = None
+    borrows_from: EtcdMember | None = None
 
     @property
     def client_url(self) -> str:

@@ -58,7 +58,8 @@ class Container:
         self.cleanup, self.image = cleanup, image
         self.root, self.log, self.spec = directory / "root", directory / "log", directory / "spec.json"
         with tarfile.open(image.layer) as layer:
-            layer.extractall(self.root, numeric_owner=True)
+            # The default filter would discard the image's owners and modes.
+            layer.extractall(self.root, numeric_owner=True, filter="fully_trusted")
         number = next(_numbers)
         self.address, self.link = f"10.9.{1 + number // 250}.{1 + number % 250}", f"pod{number}"
         self.cgroup = _own_cgroup() / f"quorate-chart-{os.getpid()}-{number}"

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.product import QUORATE, ROOT, spawn
 
@@ -21,7 +21,6 @@ UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 UNVERIFIED.check_hostname, UNVERIFIED.verify_mode = False, ssl.CERT_NONE
 
 Object = dict[str, Any]
-T = TypeVar("T")
 
 
 class ApiError(ConnectionError):
@@ -30,7 +29,7 @@ class ApiError(ConnectionError):
         self.status = status
 
 
-def until(what: str, attempt: Callable[[], T | None]) -> T:
+def until[T](what: str, attempt: Callable[[], T | None]) -> T:
     """Returns the first true result. A server that is still starting counts as a false one."""
     deadline, failure = time.monotonic() + TIMEOUT_S, None
     while time.monotonic() < deadline:
@@ -67,7 +66,7 @@ def watch(path: str, objects: dict[tuple[str, str], Object]) -> None:
                 del objects[metadata["namespace"], metadata["name"]]
             else:
                 objects[metadata["namespace"], metadata["name"]] = event["object"]
-    except (OSError, http.client.IncompleteRead):
+    except OSError, http.client.IncompleteRead:
         connection.close()
 
 

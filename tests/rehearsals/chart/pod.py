@@ -22,7 +22,7 @@ TICK_S = 0.5
 
 
 class Pod:
-    def __init__(self, node: "Node", manifest: Object) -> None:
+    def __init__(self, node: Node, manifest: Object) -> None:
         self.node, self.spec = node, manifest["spec"]
         self.name, self.uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
         self.path = f"/api/v1/namespaces/{node.namespace}/pods/{self.name}"

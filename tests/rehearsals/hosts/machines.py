@@ -16,7 +16,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
@@ -42,10 +41,8 @@ echo '{OPERATOR} ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/operator
 : >/etc/resolv.conf
 """
 
-T = TypeVar("T")
 
-
-def until(probe: Callable[[], T], what: str) -> T:
+def until[T](probe: Callable[[], T], what: str) -> T:
     """Polls until the probe returns a true value."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (value := probe()):
@@ -80,7 +77,7 @@ def own_cgroup() -> Path:
 class Host:
     """One machine. Commands run as the operator, who has `sudo` and no other privilege."""
 
-    def __init__(self, name: str, directory: Path, switch: "Host | None" = None, packages: str = FULL) -> None:
+    def __init__(self, name: str, directory: Path, switch: Host | None = None, packages: str = FULL) -> None:
         self.name = name
         self.directory = directory
         self.switch = switch

@@ -11,7 +11,7 @@ class StopCallback:
     """The result of `Lease.on_stop`. Leaving its block removes the callback, and waits for it if it is running."""
 
     def __init__(
-        self, function: Callable[[], object], path: str, registry: set["StopCallback"], mutex: "threading.RLock"
+        self, function: Callable[[], object], path: str, registry: set[StopCallback], mutex: threading.RLock
     ) -> None:
         self._function, self._path, self._registry = function, path, registry
         # The sender of the signal holds the mutex, so work that has seen the signal cannot prevent the call.

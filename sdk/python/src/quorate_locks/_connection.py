@@ -22,7 +22,7 @@ from ._errors import UnusableClient
 from ._loop import has_green_threads, now, start_thread
 from ._resolver import Resolver, Server
 
-_TLS_SETTINGS = ("use_ssl", "keyfile", "certfile", "ca", "keyfile_password", "verify_certs")
+_TLS_SETTINGS = ("use_ssl", "keyfile", "certfile", "ca", "keyfile_password", "verify_certs", "check_hostname")
 _REPLACED = ("_read_socket", "_connect_attempt", "_authenticate_with_sasl", "_expand_client_hosts")
 
 
@@ -104,7 +104,7 @@ class Connection:
         self._link: socket.socket | None = None
         inner, handler = self._inner, client.handler
         if not all(hasattr(inner, it) for it in _REPLACED):
-            raise UnusableClient("cannot observe the connection of this kazoo: use version 2.10 or 2.11")
+            raise UnusableClient("cannot observe the connection of this kazoo: use version 2.11")
         self._read, inner._read_socket = inner._read_socket, self._read_socket
         self._attempt, inner._connect_attempt = inner._connect_attempt, self._connect_attempt
         self._log_in, inner._authenticate_with_sasl = inner._authenticate_with_sasl, self._authenticate_with_sasl
@@ -155,9 +155,7 @@ class Connection:
     def open(self, server: Server, timeout_s: float) -> socket.socket:
         """Opens a separate connection with the client's TLS settings."""
         client = self._client
-        settings = {name: getattr(client, name) for name in _TLS_SETTINGS}
-        if hasattr(client, "check_hostname"):  # since kazoo 2.11
-            settings.update(hostname=server.host, check_hostname=client.check_hostname)
+        settings = {name: getattr(client, name) for name in _TLS_SETTINGS} | {"hostname": server.host}
         link: socket.socket = client.handler.create_connection(address=server[1:], timeout=timeout_s, **settings)
         return link
 

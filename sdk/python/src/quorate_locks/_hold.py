@@ -15,7 +15,7 @@ from ._loop import now
 from ._tenure import QUEUED, SILENT_S, TAKEN, Tenure
 
 # The `async with` blocks that each task is in, from the outermost.
-_nests: WeakKeyDictionary[asyncio.Task[Any], list["Hold"]] = WeakKeyDictionary()
+_nests: WeakKeyDictionary[asyncio.Task[Any], list[Hold]] = WeakKeyDictionary()
 
 
 class Hold:

@@ -50,7 +50,7 @@ class JobRecord:
                 raise IncompatiblePath(f"{path} is used by the recipe {recipe}, not by a job: choose another path")
             if record._is_valid():
                 return record
-        except (ValueError, AttributeError, RecursionError):
+        except ValueError, AttributeError, RecursionError:
             pass
         raise IncompatiblePath(f"{path} holds data that is not a job's record: choose another path")
 

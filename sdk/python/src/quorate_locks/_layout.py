@@ -9,7 +9,7 @@ import re
 import shlex
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 from ._errors import IncompatiblePath
 
@@ -41,7 +41,6 @@ _FOREIGN = [
 ]
 _RECIPES = {"lock": None, "latch": ELECTION, "lease": "semaphore"}
 _RELEASES_MAX = 8
-_T = TypeVar("_T")
 
 
 class Child(NamedTuple):
@@ -101,7 +100,7 @@ def _child(name: str) -> Child | None:
     return Child(number, name, word is not None, recipe, sees, key if key <= number else 0)
 
 
-def queue(path: str, names: list[str], record: "Record") -> list[Child]:
+def queue(path: str, names: list[str], record: Record) -> list[Child]:
     """Returns the numbered children in order, except companions. Raises if a child belongs to another recipe."""
     children = []
     for name in names:
@@ -149,7 +148,7 @@ class Record:
         try:
             fields = json.loads(data)
             found = fields["recipe"]
-        except (ValueError, TypeError, KeyError, RecursionError):
+        except ValueError, TypeError, KeyError, RecursionError:
             problem = f"{path} holds data that is not a lock's record, such as the IP address that Curator writes"
             advice = f"if no program needs it, clear it with `quorate set {shlex.quote(path)} ''`"
             raise IncompatiblePath(f"{problem}: {advice}") from None
@@ -221,7 +220,7 @@ class Record:
         fields = {**self.fields, "token": self.token, "tenure": tenure}
         return type(self)(self.recipe, fields, self.version, self.mzxid)
 
-    def _get(self, key: str, default: _T) -> _T:
+    def _get[T](self, key: str, default: T) -> T:
         value = self.fields.get(key)
         return value if isinstance(value, type(default)) else default
 

@@ -6,14 +6,11 @@ import functools
 import inspect
 import threading
 from collections.abc import Callable
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from . import _nesting
 from ._callback import StopCallback
 from ._tenure import Tenure
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class Lease:
@@ -56,7 +53,7 @@ class Lease:
 class AsyncLease(Lease):
     """The lease of an `async with` block. The stop signal also cancels the block's task."""
 
-    async def to_thread(self, function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    async def to_thread[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Like `asyncio.to_thread`, but the lock stays taken until `function` returns, even if this is cancelled.
 
         If the block ends first, it waits for `function` and raises its exception. A block that raises also signals it.
@@ -67,7 +64,7 @@ class AsyncLease(Lease):
         thread = asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, call)
         self._tenure.threads.add(thread)
         thread.add_done_callback(self._forget)
-        # Since Python 3.14, asyncio.shield logs the exception of a thread whose caller was cancelled.
+        # asyncio.shield would log the exception of a thread whose caller was cancelled.
         await asyncio.wait([thread])
         return thread.result()
 

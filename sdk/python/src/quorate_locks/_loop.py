@@ -36,7 +36,7 @@ def start_thread(name: str, function: Callable[..., object], *arguments: object)
 
 
 class _Wait:
-    def __init__(self, signal: "Signal", timeout_s: float | None) -> None:
+    def __init__(self, signal: Signal, timeout_s: float | None) -> None:
         self.signal = signal
         self.due = 0.0 if timeout_s is None else now() + timeout_s
 
@@ -52,7 +52,7 @@ class _Wait:
 class Signal:
     """An event for the loop's coroutines. Other threads set it through `Loop.post`."""
 
-    def __init__(self, loop: "Loop") -> None:
+    def __init__(self, loop: Loop) -> None:
         self._loop = loop
         self.is_set = False
         self.waits: dict[_Wait, _Task] = {}

@@ -8,12 +8,10 @@ import threading
 from collections.abc import Callable
 from contextvars import ContextVar
 from types import FrameType
-from typing import TypeVar
 
 from ._layout import LOCK
 from ._tenure import Tenure
 
-_T = TypeVar("_T")
 # Never reset, because a block can end in another context than it began in. Readers skip the tenures that have ended.
 _blocks: ContextVar[tuple[Tenure, ...]] = ContextVar("quorate_locks", default=())
 # The blocks that wait for this thread, which `to_thread` has started.
@@ -50,11 +48,11 @@ def enter(tenure: Tenure, frame: FrameType) -> None:
     _blocks.set((tenure, *_running()))
 
 
-def joined(tenure: Tenure, function: Callable[[], _T]) -> Callable[[], _T]:
+def joined[T](tenure: Tenure, function: Callable[[], T]) -> Callable[[], T]:
     """Wraps a function that another thread runs, and that the block of `tenure` waits for."""
     tenures = [tenure, *(it for it in tenure.enclosing if _is_caller(it))]
 
-    def call() -> _T:
+    def call() -> T:
         _joined.tenures = tenures
         try:
             return function()

@@ -67,11 +67,11 @@ def _resolve(path: str, zone: str) -> tzinfo:
     try:
         try:
             return ZoneInfo(zone)
-        except (KeyError, ValueError, OSError):
+        except KeyError, ValueError, OSError:
             if not _POSIX_RULE.fullmatch(zone):
                 raise
         # A zone file without transitions follows the rule in its footer (RFC 8536, section 3.3).
         part = struct.pack(">5s31xII6x4s", b"TZif2", 1, 4, b"UTC")
         return ZoneInfo.from_file(io.BytesIO(part + part + f"\n{zone}\n".encode()))
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise IncompatiblePath(f"{path} counts days in the unknown time zone {zone!r}: install tzdata") from None

@@ -49,7 +49,7 @@ class Place:
     async def created(self, creation: Response) -> None:
         try:
             nodes = await outcome(creation)
-        except (exceptions.NoNodeError, exceptions.NoAuthError):
+        except exceptions.NoNodeError, exceptions.NoAuthError:
             self._is_unsure = False
             raise
         self.names, self._is_unsure = [it.rpartition("/")[2] for it in nodes], False
@@ -168,7 +168,7 @@ class Place:
                 return False
             grant = record.granted(name, identity, self._session.timeout_s, None)
             grant = await self._directory.release(self.names, grant)
-        except (exceptions.NoNodeError, exceptions.NoAuthError, UnicodeDecodeError):
+        except exceptions.NoNodeError, exceptions.NoAuthError, UnicodeDecodeError:
             return False
         if isinstance(source, Neighbour):
             source.grant = grant
@@ -189,5 +189,5 @@ class Place:
     async def _has_released(self) -> bool:
         try:
             return (await self._directory.record()).has_release(self.token)
-        except (exceptions.NoNodeError, exceptions.NoAuthError, IncompatiblePath):
+        except exceptions.NoNodeError, exceptions.NoAuthError, IncompatiblePath:
             return False

@@ -1,7 +1,6 @@
 """A few requests that a thread or task waits for. They are repeated after a lost connection, up to a time limit."""
 
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 from kazoo import exceptions
 
@@ -12,23 +11,21 @@ from ._requests import TRANSIENT
 from ._runtime import Runtime
 from ._session import RETRY_S
 
-_T = TypeVar("_T")
 
-
-class Query(Generic[_T]):
+class Query[T]:
     """Runs `action` on the client's loop. `failure` begins the error messages. The default limit is one session."""
 
     def __init__(
-        self, runtime: Runtime, failure: str, action: Callable[[], Awaitable[_T]], limit_s: float | None = None
+        self, runtime: Runtime, failure: str, action: Callable[[], Awaitable[T]], limit_s: float | None = None
     ) -> None:
         if runtime.connection.is_own_thread:
             raise Deadlock(f"{failure}: a state listener blocks kazoo's connection: use another thread")
         self._runtime, self._failure, self._action = runtime, failure, action
         self._done, self._limit_s = Latch(), limit_s or runtime.session.timeout_s
-        self._outcome: _T | Exception = Unavailable(f"{failure}: no server is reachable")
+        self._outcome: T | Exception = Unavailable(f"{failure}: no server is reachable")
         runtime.start(self._run())
 
-    def get(self) -> _T:
+    def get(self) -> T:
         """Gives up early if a lock around the caller is running out, because no stop signal reaches this wait."""
         deadline = now() + self._limit_s
         while not self._done.wait(max(0.0, min(RETRY_S, deadline - now()))):
@@ -36,11 +33,11 @@ class Query(Generic[_T]):
                 break
         return self._result()
 
-    async def get_async(self) -> _T:
+    async def get_async(self) -> T:
         await self._done.wait_async(self._limit_s)
         return self._result()
 
-    def _result(self) -> _T:
+    def _result(self) -> T:
         outcome = self._outcome
         if isinstance(outcome, Exception):
             raise outcome

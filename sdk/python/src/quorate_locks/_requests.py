@@ -22,7 +22,7 @@ TRANSIENT = (
     exceptions.SessionMovedError,
     exceptions.OperationTimeoutError,
     exceptions.NotReadOnlyCallError,
-    getattr(exceptions, "ThrottledOpError", exceptions.ConnectionLoss),  # since kazoo 2.11
+    exceptions.ThrottledOpError,
 )
 # A heartbeat queues behind at most this many requests. Further ones wait in the backlog, and so do their contenders.
 _IN_FLIGHT_MAX = 128

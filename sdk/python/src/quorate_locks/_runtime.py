@@ -31,7 +31,7 @@ _mutexes: dict[int, threading.Lock] = {}
 
 class Runtime:
     @staticmethod
-    def of(client: KazooClient, path: str) -> "Runtime":
+    def of(client: KazooClient, path: str) -> Runtime:
         if reason := defect(client):
             raise UnusableClient(f"cannot use {path}: {reason}")
         pid = os.getpid()

@@ -25,7 +25,7 @@ def _process_start() -> float:
     try:
         with open("/proc/self/stat", "rb") as stat:
             return int(stat.read().rpartition(b")")[2].split()[19]) / os.sysconf("SC_CLK_TCK")
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return -math.inf
 
 
@@ -134,7 +134,7 @@ class Session:
         try:
             # Only Quorate has this virtual znode.
             is_quorate = self._call(GetData("/zookeeper/ensemble", None))[1].czxid == 0
-        except (exceptions.NoNodeError, exceptions.NoAuthError):
+        except exceptions.NoNodeError, exceptions.NoAuthError:
             is_quorate = False
         sent, root = now(), self.client.chroot or "/"
         if is_quorate:

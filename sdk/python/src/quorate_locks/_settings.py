@@ -1,15 +1,12 @@
 """Translates the CLI's variables for servers, TLS and login into kazoo's options. Errors never quote a credential."""
 
 import importlib.util
-import inspect
 import os
 import socket
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
-
-from kazoo.client import KazooClient
 
 from ._errors import InvalidSettings
 
@@ -46,8 +43,6 @@ class Tls:
             raise InvalidSettings("QUORATE_KEY requires a certificate: also set QUORATE_CERT")
         if conflicts := sorted(options.keys() & OWN_TLS_OPTIONS):
             raise InvalidSettings(f"QUORATE_CA conflicts with the option {conflicts[0]}: omit one of them")
-        if not tls.server_name and "check_hostname" not in inspect.signature(KazooClient).parameters:
-            raise InvalidSettings("kazoo 2.10 cannot verify host names: upgrade it, or set QUORATE_SERVER_NAME")
         try:
             tls._context()
         except OSError as error:

@@ -59,7 +59,7 @@ class Target:
     def has_latch_key(self) -> bool:
         return self.recipe == _layout.ELECTION and not self.naming
 
-    def is_same(self, other: "Target") -> bool:
+    def is_same(self, other: Target) -> bool:
         """Returns true if both are known to be one znode."""
         ours, theirs = self.client, other.client
         return ours.chroot + self.path == theirs.chroot + other.path and set(ours.hosts) == set(theirs.hosts)

@@ -133,7 +133,7 @@ class Tenure:
         for tenure in reversed([self, *self._outers()]):
             tenure._update()
 
-    def _outers(self) -> list["Tenure"]:
+    def _outers(self) -> list[Tenure]:
         return self.enclosing if self.has_begun else self.enclosing + self.inherited
 
     def _update(self) -> None:
@@ -159,7 +159,7 @@ class Tenure:
             self.stop(UNCONFIRMED, "the session was not confirmed within two thirds of its timeout")
         return bool(self.loss) or age >= STOP
 
-    def _follow(self, outer: "Tenure") -> None:
+    def _follow(self, outer: Tenure) -> None:
         is_due = outer.is_endangered or (outer in self.followed and outer.stopping.is_sent)
         if is_due and not (self.cause or outer.has_ended):
             self.stopped_by = outer

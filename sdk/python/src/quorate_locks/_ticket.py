@@ -28,7 +28,7 @@ _TICKET = re.compile(rb"(?:fcntl:)?([0-9a-fA-F]{1,16})-[0-9a-fA-F]{1,16}-([0-9a-
 # The descriptors of FILE.lock. A forked child closes them, or it would prevent the restart of its parent.
 _owned: set[int] = set()
 # This process's owner of each path.
-_latest: dict[str, "TicketFile"] = {}
+_latest: dict[str, TicketFile] = {}
 
 
 def _disown() -> None:

@@ -47,7 +47,7 @@ class Ensemble:
         """The connect string of all servers."""
         self._control: str = started["control"]
 
-    def link(self) -> "Link":
+    def link(self) -> Link:
         """Creates a proxy for one client."""
         return Link(self)
 

@@ -102,7 +102,7 @@ class BusyControlPlane(ControlPlane):
         while self.is_writing:
             try:
                 created = self.request("POST", OBJECTS, {"metadata": {"generateName": "object-"}})
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 created = None
             if created:
                 metadata = json.loads(created)["metadata"]

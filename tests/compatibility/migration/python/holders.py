@@ -117,7 +117,7 @@ class Writer:
         try:
             path = self.client.create(f"{ROOT}/n-", str(self.marker).encode(), sequence=True)
             self.acknowledged(f"created {self.marker} {path}")
-        except (ConnectionLoss, ConnectionClosedError):
+        except ConnectionLoss, ConnectionClosedError:
             say("write", f"unknown create {self.marker}")
         except KazooException as error:
             say("write", f"wrong {error!r}")
@@ -128,7 +128,7 @@ class Writer:
             self.client.set(ROOT, str(following).encode(), version=self.value)
             self.value = following
             self.acknowledged(f"set {following}")
-        except (ConnectionLoss, ConnectionClosedError):
+        except ConnectionLoss, ConnectionClosedError:
             say("write", f"unknown set {following}")
             self.read_again(self.value)
         except BadVersionError:
