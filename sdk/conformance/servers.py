@@ -101,12 +101,9 @@ class Secured(Configured):
     def client_settings(self, security: str) -> dict[str, str]:
         """Returns the variables for `tls` or `sasl`. The drivers read the CLI's, and Java needs system properties."""
         if security == "sasl":
-            java = f"-Djava.security.auth.login.config={self.jaas}"
+            java = f"-Djava.security.auth.login.config={self.jaas} -Dzookeeper.fips-mode=false"
             return {"QUORATE_AUTH": "sasl:worker:secret", "JAVA_TOOL_OPTIONS": java}
         ca, own = self.certificates / "ca.pem", self.certificates / "client.pem"
         java = "-Dzookeeper.client.secure=true -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty"
         java += f" -Dzookeeper.ssl.keyStore.location={own} -Dzookeeper.ssl.trustStore.location={ca}"
-        if not self.is_quorate:
-            # ZooKeeper's client 3.9 offers only TLS 1.3 by default, and its server 3.8 accepts only 1.2.
-            java += " -Dzookeeper.ssl.enabledProtocols=TLSv1.3,TLSv1.2"
         return {"QUORATE_CA": str(ca), "QUORATE_CERT": str(own), "JAVA_TOOL_OPTIONS": java}

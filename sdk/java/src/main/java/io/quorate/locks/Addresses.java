@@ -17,7 +17,6 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Predicate;
 import java.util.regex.Pattern;
-import java.util.stream.Collectors;
 
 /**
  * Finds the current addresses of a server's name. The JVM caches a lookup for 30 s, which can outlast a rollout, and only
@@ -59,7 +58,7 @@ final class Addresses {
     }
 
     private List<InetSocketAddress> resolve(List<InetSocketAddress> servers, Predicate<String> isUsable) {
-        List<String> hosts = servers.stream().map(InetSocketAddress::getHostString).collect(Collectors.toList());
+        List<String> hosts = servers.stream().map(InetSocketAddress::getHostString).toList();
         Set<String> awaited = new HashSet<>(hosts);
         try {
             // A lookup that hangs must not delay the retry of one that has failed.

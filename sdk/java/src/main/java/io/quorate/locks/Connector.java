@@ -44,7 +44,7 @@ final class Connector implements ZookeeperFactory {
         this.curator = curator;
         servers = curator.getEnsembleProvider().getConnectionString();
         timeoutMs = curator.getSessionTimeoutMs();
-        config = curator.getZkClientConfig() != null ? curator.getZkClientConfig() : new ZKClientConfig();
+        ZKClientConfig settings = curator.getZkClientConfig() != null ? curator.getZkClientConfig() : new ZKClientConfig();
         try {
             if (new ConnectStringParser(servers).getServerAddresses().isEmpty()) {
                 throw new IllegalArgumentException("it names no server");
@@ -54,9 +54,10 @@ final class Connector implements ZookeeperFactory {
                     + "): use HOST:PORT,HOST:PORT", error);
         }
         tls = new Tls(variables);
-        tls.configure(config);
+        tls.configure(settings);
         Login login = new Login(variables.get("QUORATE_AUTH"));
-        login.configure(config);
+        login.configure(settings);
+        config = Login.permittingPasswords(settings);
         identities = new ArrayList<>(login.identities);
         if (curator.getAuthInfos() != null) {
             identities.addAll(curator.getAuthInfos());

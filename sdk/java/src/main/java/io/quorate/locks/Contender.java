@@ -9,7 +9,6 @@ import io.quorate.locks.Requests.Reply;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
-import java.util.stream.Collectors;
 import org.apache.curator.utils.ZKPaths;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
@@ -132,11 +131,11 @@ final class Contender {
         Reply<List<String>> listed = wait.get(reads.children);
         LockRecord seen = reads.record != null ? target.parse(wait.get(reads.record)) : null;
         place.record = seen;
-        if (!place.isIntact(listed.value) || owner(handle) != handle.getSessionId()) {
+        if (!place.isIntact(listed.value()) || owner(handle) != handle.getSessionId()) {
             withdraw();
             return false;
         }
-        List<Child> queue = directory.queue(handle, listed.value, seen);
+        List<Child> queue = directory.queue(handle, listed.value(), seen);
         int position = 0;
         while (!queue.get(position).name.equals(place.name)) {
             position++;
@@ -158,7 +157,7 @@ final class Contender {
             place.record = wait.get(place.readRecord(handle, null));
         }
         identifySuccessor(handle, queue);
-        return take(handle, listed.stat, position + 1 == queue.size(), created != null);
+        return take(handle, listed.stat(), position + 1 == queue.size(), created != null);
     }
 
     /** Returns true if a new contender will probably have to wait, and so needs no record yet. */
@@ -170,7 +169,7 @@ final class Contender {
     /** Znodes that were found after a lost response may belong to an earlier session. */
     private long owner(ZooKeeper handle) throws Exception {
         if (place.owner == 0) {
-            place.owner = wait.get(Requests.get(handle, place.node(), null)).stat.getEphemeralOwner();
+            place.owner = wait.get(Requests.get(handle, place.node(), null)).stat().getEphemeralOwner();
         }
         return place.owner;
     }
@@ -221,7 +220,7 @@ final class Contender {
     private void accept(ZooKeeper handle, CompletableFuture<List<OpResult>> created) throws Exception {
         try {
             place.adopt(wait.get(created).stream().map(it -> ZKPaths.getNodeFromPath(((OpResult.CreateResult) it).getPath()))
-                    .collect(Collectors.toList()));
+                    .toList());
             // A handle has only one session.
             place.owner = handle.getSessionId();
         } catch (NoNodeException | NoAuthException error) {
@@ -266,7 +265,7 @@ final class Contender {
     /** Shares the round trip of a grant's write. The previous holder has often queued again, and can be saved that write. */
     private void lookForSuccessor(ZooKeeper handle) throws Exception {
         try {
-            identifySuccessor(handle, Layout.queue(path, wait.get(Requests.list(handle, path)).value, target.recipe, true));
+            identifySuccessor(handle, Layout.queue(path, wait.get(Requests.list(handle, path)).value(), target.recipe, true));
         } catch (KeeperException | IncompatiblePath error) {
             Tenure.LOG.trace("any successor will write its own grant", error);
         }
@@ -343,7 +342,7 @@ final class Contender {
         place.successor = next.name;
         place.successorIdentity = known != null ? completedFuture(known)
                 : Requests.get(handle, target.child(next.name), null).handle((read, error) -> {
-                    String identity = error != null ? "" : Layout.identity(read.value);
+                    String identity = error != null ? "" : Layout.identity(read.value());
                     session.identities.put(Layout.tagOfIdentity(identity), identity);
                     return identity;
                 });

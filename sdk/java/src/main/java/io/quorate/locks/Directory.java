@@ -48,7 +48,7 @@ final class Directory {
         latchKey = 0;
         CompletableFuture<Reply<List<String>>> listing = Requests.list(handle, target.path);
         LockRecord record = target.parse(wait.get(Requests.get(handle, target.path, null)));
-        List<Child> queue = queue(handle, wait.get(listing).value, record);
+        List<Child> queue = queue(handle, wait.get(listing).value(), record);
         latchKey = Layout.highestLatchKey(queue);
         return hasContender(queue);
     }

@@ -11,8 +11,9 @@ final class Evidence {
     long timeoutNs = 10_000_000_000L;
 
     private final long processStart;
-    /** When each heartbeat was sent and answered. */
-    private final Deque<long[]> beats = new ArrayDeque<>();
+    private final Deque<Beat> beats = new ArrayDeque<>();
+
+    private record Beat(long sent, long answered) { }
 
     Evidence(long processStart) {
         this.processStart = processStart;
@@ -31,12 +32,12 @@ final class Evidence {
             at = sent;
         }
         // A ZooKeeper follower reports its sessions to the leader every half tick, at most a quarter of the timeout.
-        for (long[] earlier : beats) {
-            if (earlier[1] <= sent - timeoutNs / 4) {
-                at = Math.max(at, earlier[0]);
+        for (Beat earlier : beats) {
+            if (earlier.answered <= sent - timeoutNs / 4) {
+                at = Math.max(at, earlier.sent);
             }
         }
-        beats.add(new long[] {sent, answered});
+        beats.add(new Beat(sent, answered));
         if (beats.size() > 8) {
             beats.remove();
         }

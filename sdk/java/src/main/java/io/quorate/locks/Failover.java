@@ -43,7 +43,7 @@ final class Failover {
         } catch (ReflectiveOperationException | LinkageError error) {
             isUnsupported = true;
             Session.THREADS.execute(() -> Tenure.LOG.warn("cannot access the ZooKeeper client's socket, so a silent server "
-                    + "will stop this client's holders: use ZooKeeper's client 3.9 ({})", error.toString()));
+                    + "will stop this client's holders: use ZooKeeper's client 3.10 ({})", error.toString()));
         }
     }
 

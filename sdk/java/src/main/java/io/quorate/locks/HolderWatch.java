@@ -58,7 +58,7 @@ final class HolderWatch extends BackgroundTask {
         CompletableFuture<?> companion = place.companion.isEmpty() ? completedFuture(null)
                 : Requests.get(handle, place.target.child(place.companion), watcher);
         return Requests.get(handle, place.node(), watcher).thenCombine(companion, (own, other) -> own).thenCompose(own -> {
-            obey(own.value == null ? "" : new String(own.value, UTF_8));
+            obey(own.value() == null ? "" : new String(own.value(), UTF_8));
             if (place.target.recipe.equals(Layout.ELECTION)) {
                 return place.readRecord(handle, watcher).thenAccept(seen -> {
                     place.record = seen;

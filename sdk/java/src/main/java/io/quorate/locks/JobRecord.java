@@ -30,8 +30,8 @@ final class JobRecord {
                 try {
                     Reply<byte[]> read = wait.get(Requests.get(handle, target.path, null));
                     wait.get(synced);
-                    version = read.stat.getVersion();
-                    return JobStatus.parse(target.path, read.value);
+                    version = read.stat().getVersion();
+                    return JobStatus.parse(target.path, read.value());
                 } catch (NoNodeException missing) {
                     if (!mayCreate) {
                         return null;
@@ -65,14 +65,14 @@ final class JobRecord {
                     // An earlier try, whose response was lost, may have been applied.
                     boolean isFenced = error instanceof NoNodeException;
                     Reply<byte[]> found = isFenced && !isUnsure ? null : wait.get(Requests.get(handle, target.path, null));
-                    boolean isApplied = found != null && Arrays.equals(found.value, data);
+                    boolean isApplied = found != null && Arrays.equals(found.value(), data);
                     if (!isApplied && isFenced) {
                         throw new LockException.Lost("cannot record the run of " + target.path + ": its lock is lost", error);
                     }
                     if (!isApplied && !overwrites) {
                         throw error;
                     }
-                    version = found.stat.getVersion();
+                    version = found.stat().getVersion();
                     if (isApplied) {
                         return;
                     }

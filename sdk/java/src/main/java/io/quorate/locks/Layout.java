@@ -8,6 +8,7 @@ import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.util.ArrayList;
 import java.util.Comparator;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -126,8 +127,7 @@ final class Layout {
     }
 
     private static String hexadecimal(long value) {
-        String digits = Long.toHexString(value);
-        return "0".repeat(TAG_DIGITS - digits.length()) + digits;
+        return HexFormat.of().toHexDigits(value);
     }
 
     static String tagOfName(String markedName) {

@@ -4,6 +4,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.Map;
+import java.util.SequencedSet;
 import java.util.Set;
 
 /** Admits a few of a client's waiters per path to the servers' queue. The others wait here in order, without a znode. */
@@ -15,7 +16,7 @@ final class LocalQueues {
 
     private static final class Queue {
         final Set<Ticket> admitted = new HashSet<>();
-        final Set<Ticket> waiting = new LinkedHashSet<>();
+        final SequencedSet<Ticket> waiting = new LinkedHashSet<>();
     }
 
     static final class Ticket {
@@ -49,8 +50,7 @@ final class LocalQueues {
             return;
         }
         if (!queue.waiting.isEmpty()) {
-            Ticket next = queue.waiting.iterator().next();
-            queue.waiting.remove(next);
+            Ticket next = queue.waiting.removeFirst();
             queue.admitted.add(next);
             next.isAdmitted = true;
             next.wake.run();

@@ -85,9 +85,8 @@ final class LockRecord {
     }
 
     String request() {
-        JsonElement tenure = fields.get("tenure");
-        boolean isCurrent = tenure instanceof JsonObject && text(tenure.getAsJsonObject(), "node").equals(holder());
-        return isCurrent ? text(tenure.getAsJsonObject(), "request") : "";
+        return fields.get("tenure") instanceof JsonObject tenure && text(tenure, "node").equals(holder())
+                ? text(tenure, "request") : "";
     }
 
     /** Returns true if a contender created at {@code czxid} may start work before it is recorded. */
@@ -141,9 +140,9 @@ final class LockRecord {
     /** Marks the holder as killed, for the lock's history. */
     LockRecord killed() {
         JsonObject changed = fields.deepCopy();
-        JsonElement tenure = changed.get("tenure");
-        boolean isCurrent = tenure instanceof JsonObject && text(tenure.getAsJsonObject(), "node").equals(holder());
-        (isCurrent ? tenure.getAsJsonObject() : addTenure(changed, holder())).addProperty("cause", "killed");
+        JsonObject current = changed.get("tenure") instanceof JsonObject tenure && text(tenure, "node").equals(holder())
+                ? tenure : addTenure(changed, holder());
+        current.addProperty("cause", "killed");
         // A record without a token implies the zxid of its last write, which this one changes.
         changed.addProperty("token", token());
         return new LockRecord(recipe, changed, version, mzxid);
@@ -166,8 +165,7 @@ final class LockRecord {
     }
 
     private JsonArray releasedTokens() {
-        JsonElement tokens = fields.get("releasedTokens");
-        return tokens instanceof JsonArray ? tokens.getAsJsonArray() : new JsonArray();
+        return fields.get("releasedTokens") instanceof JsonArray tokens ? tokens : new JsonArray();
     }
 
     private boolean isSet(String key) {
@@ -182,11 +180,11 @@ final class LockRecord {
     }
 
     private static String text(JsonObject object, String key) {
-        return object.get(key) instanceof JsonPrimitive ? object.get(key).getAsString() : "";
+        return object.get(key) instanceof JsonPrimitive value ? value.getAsString() : "";
     }
 
     private static long number(JsonElement value, long otherwise) {
-        return value instanceof JsonPrimitive && value.getAsJsonPrimitive().isNumber() ? value.getAsLong() : otherwise;
+        return value instanceof JsonPrimitive primitive && primitive.isNumber() ? primitive.getAsLong() : otherwise;
     }
 
     private static String wallTime() {

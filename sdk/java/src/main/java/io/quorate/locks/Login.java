@@ -16,6 +16,7 @@ import javax.security.auth.login.AppConfigurationEntry.LoginModuleControlFlag;
 import javax.security.auth.login.Configuration;
 import org.apache.curator.framework.AuthInfo;
 import org.apache.zookeeper.client.ZKClientConfig;
+import org.apache.zookeeper.common.X509Util;
 
 /** The credentials in QUORATE_AUTH. Errors never quote the value, because it may contain a password. */
 final class Login {
@@ -61,6 +62,29 @@ final class Login {
             config.setProperty(ZKClientConfig.ENABLE_CLIENT_SASL_KEY, "true");
             config.setProperty(ZKClientConfig.LOGIN_CONTEXT_NAME_KEY, section);
         }
+    }
+
+    /**
+     * Returns a view of {@code config} that permits a SASL password, which ZooKeeper's default FIPS mode refuses. TLS keeps that
+     * mode, because each handshake would otherwise need a DNS lookup of the certificate's name.
+     */
+    static ZKClientConfig permittingPasswords(ZKClientConfig config) {
+        return new ZKClientConfig() {
+            @Override
+            public String getProperty(String key) {
+                return getProperty(key, key.equals(X509Util.FIPS_MODE_PROPERTY) && isCalledForSasl() ? "false" : null);
+            }
+
+            @Override
+            public String getProperty(String key, String otherwise) {
+                String value = config.getProperty(key);
+                return value != null ? value : otherwise;
+            }
+        };
+    }
+
+    private static boolean isCalledForSasl() {
+        return StackWalker.getInstance().walk(frames -> frames.anyMatch(it -> it.getMethodName().equals("createSaslClient")));
     }
 
     private void add(String source, String line) {

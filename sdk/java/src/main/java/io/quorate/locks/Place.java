@@ -4,6 +4,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import io.quorate.locks.LockException.IncompatiblePath;
+import io.quorate.locks.Requests.Reply;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -69,7 +70,7 @@ final class Place {
 
     /** Yields the children that reveal the outcome of a create whose response was lost. The sync is answered after it. */
     CompletableFuture<List<String>> listAfterCreate(ZooKeeper handle) {
-        return Requests.sync(handle).thenCompose(synced -> Requests.list(handle, target.path)).thenApply(listed -> listed.value);
+        return Requests.sync(handle).thenCompose(synced -> Requests.list(handle, target.path)).thenApply(Reply::value);
     }
 
     /** Returns true if {@code children} has the contender and, if it needs one, its companion. */

@@ -17,25 +17,14 @@ import org.apache.zookeeper.data.Stat;
 /** ZooKeeper's asynchronous requests as futures. They complete in order, on the client's event thread. */
 final class Requests {
     private static final Set<Code> TRANSIENT = EnumSet.of(Code.CONNECTIONLOSS, Code.SESSIONEXPIRED, Code.SESSIONMOVED,
-            Code.OPERATIONTIMEOUT, Code.REQUESTTIMEOUT, Code.NOTREADONLY);
-    /** Clients before ZooKeeper 3.7 have no constant for it. */
-    private static final int THROTTLED = -127;
+            Code.OPERATIONTIMEOUT, Code.REQUESTTIMEOUT, Code.NOTREADONLY, Code.THROTTLEDOP);
 
     private Requests() { }
 
-    static final class Reply<T> {
-        final T value;
-        final Stat stat;
-
-        Reply(T value, Stat stat) {
-            this.value = value;
-            this.stat = stat;
-        }
-    }
+    record Reply<T>(T value, Stat stat) { }
 
     static boolean isTransient(Throwable error) {
-        Code code = error instanceof KeeperException ? ((KeeperException) error).code() : null;
-        return code != null && (TRANSIENT.contains(code) || code.intValue() == THROTTLED);
+        return error instanceof KeeperException rejection && TRANSIENT.contains(rejection.code());
     }
 
     static CompletableFuture<Reply<String>> create(ZooKeeper handle, String path, byte[] data, List<ACL> acl, CreateMode mode) {

@@ -54,7 +54,7 @@ final class Target {
     }
 
     LockRecord parse(Reply<byte[]> read) throws IncompatiblePath {
-        return LockRecord.parse(path, recipe, read.value, read.stat.getVersion(), read.stat.getMzxid());
+        return LockRecord.parse(path, recipe, read.value(), read.stat().getVersion(), read.stat().getMzxid());
     }
 
     /** Returns what the client's ACL provider gives a znode. Curator exposes that only in an operation, which is not sent. */

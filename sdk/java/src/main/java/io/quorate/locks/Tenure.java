@@ -3,6 +3,7 @@ package io.quorate.locks;
 import io.quorate.locks.internal.EndedTests;
 import io.quorate.locks.internal.Reservable;
 import java.io.InterruptedIOException;
+import java.net.SocketException;
 import java.nio.channels.ClosedByInterruptException;
 import java.util.Arrays;
 import java.util.HashMap;
@@ -175,7 +176,9 @@ final class Tenure implements Lease, Reservable {
 
     private static boolean isInterrupt(Throwable error) {
         return causes(error).anyMatch(it -> it instanceof InterruptedException || it instanceof ClosedByInterruptException
-                || it.getClass() == InterruptedIOException.class);
+                || it.getClass() == InterruptedIOException.class
+                // On a virtual thread, an interrupt closes the socket. Only the message distinguishes that.
+                || it instanceof SocketException && "Closed by interrupt".equals(it.getMessage()));
     }
 
     private static boolean isLoss(Throwable error) {
@@ -517,11 +520,11 @@ final class Tenure implements Lease, Reservable {
         if (isEnclosingStopped && !(error instanceof InterruptedException)) {
             Thread.currentThread().interrupt();
         }
-        if (error instanceof Error) {
-            throw (Error) error;
-        }
-        if (error != null) {
-            throw error instanceof Exception ? (Exception) error : new LockException("the work has failed", error);
+        switch (error) {
+            case null -> { }
+            case Error fatal -> throw fatal;
+            case Exception exception -> throw exception;
+            default -> throw new LockException("the work has failed", error);
         }
     }
 }

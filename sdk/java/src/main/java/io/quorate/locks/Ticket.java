@@ -1,6 +1,6 @@
 package io.quorate.locks;
 
-import java.math.BigInteger;
+import java.util.HexFormat;
 import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -24,15 +24,12 @@ final class Ticket {
         if (!parts.matches()) {
             return Optional.empty();
         }
-        byte[] password = new byte[parts.group(2).length() / 2];
-        for (int at = 0; at < password.length; at++) {
-            password[at] = (byte) Integer.parseInt(parts.group(2), 2 * at, 2 * at + 2, 16);
-        }
+        byte[] password = HexFormat.of().parseHex(parts.group(2));
         return Optional.of(new Ticket(Long.parseUnsignedLong(parts.group(1), 16), password)).filter(it -> it.session != 0);
     }
 
     /** The zxid is 0, because closing a session needs no particular view of the data. */
     String encode() {
-        return String.format("fcntl:%x-0-%032x\n", session, new BigInteger(1, password));
+        return String.format("fcntl:%x-0-%s\n", session, HexFormat.of().formatHex(password));
     }
 }

@@ -20,7 +20,7 @@ import org.apache.zookeeper.util.PemReader;
 
 /** Turns the CLI's TLS variables into settings of ZooKeeper's client, which reads the files for every connection. */
 final class Tls {
-    private static final String PROTOCOLS = "zookeeper.ssl.enabledProtocols";
+    private static final String PROTOCOL = "zookeeper.ssl.protocol";
 
     private final String ca;
     private final String certificate;
@@ -56,9 +56,9 @@ final class Tls {
         config.setProperty(ZKClientConfig.SECURE_CLIENT, "true");
         config.setProperty(ZKClientConfig.ZOOKEEPER_CLIENT_CNXN_SOCKET, "org.apache.zookeeper.ClientCnxnSocketNetty");
         config.setProperty("zookeeper.ssl.hostnameVerification", "true");
-        if (config.getProperty("zookeeper.ssl.protocol") == null && config.getProperty(PROTOCOLS) == null) {
-            // The client would offer only TLS 1.3, and ZooKeeper 3.8 accepts only 1.2.
-            config.setProperty(PROTOCOLS, "TLSv1.3,TLSv1.2");
+        if (config.getProperty(PROTOCOL) == null) {
+            // This is the highest version, and probes would otherwise offer only TLS 1.2.
+            config.setProperty(PROTOCOL, "TLSv1.3");
         }
         setStore(config, "trustStore", ca, "PEM", "");
         if (certificate == null) {

@@ -11,7 +11,6 @@ import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.zookeeper.ClientCnxnSocketNIO;
-import org.apache.zookeeper.Version;
 import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.common.Time;
 
@@ -56,15 +55,14 @@ final class Transport {
 
     /** Returns the server's address, also during TCP's handshake, or null. */
     InetSocketAddress address(Object current) throws IOException, ReflectiveOperationException {
-        if (current instanceof SelectionKey) {
-            return (InetSocketAddress) ((SocketChannel) ((SelectionKey) current).channel()).getRemoteAddress();
+        if (current instanceof SelectionKey key) {
+            return (InetSocketAddress) ((SocketChannel) key.channel()).getRemoteAddress();
         }
-        Object connected = ((Channel) current).remoteAddress();
-        if (connected != null) {
-            return (InetSocketAddress) connected;
+        if (((Channel) current).remoteAddress() instanceof InetSocketAddress connected) {
+            return connected;
         }
-        if (handle instanceof Handle) {
-            return ((Handle) handle).servers().last();
+        if (handle instanceof Handle own) {
+            return own.servers().last();
         }
         Field requested = find(current, "requestedRemoteAddress");
         return requested == null ? null : (InetSocketAddress) requested.get(current);
@@ -72,13 +70,13 @@ final class Transport {
 
     /** Makes the client drop the socket, and resume its session at {@code next}. */
     void move(Object current, InetSocketAddress next) throws IOException, ReflectiveOperationException {
-        if (handle instanceof Handle) {
-            ((Handle) handle).servers().prefer(next);
+        if (handle instanceof Handle own) {
+            own.servers().prefer(next);
         } else {
             // The client uses this address once, before it continues with its own list.
             field(sender, "rwServerAddress").set(sender, next);
         }
-        if (!(current instanceof SelectionKey)) {
+        if (!(current instanceof SelectionKey key)) {
             // Bypasses the TLS handler, which would first wait to flush its closing message.
             ChannelHandlerContext first = ((Channel) current).pipeline().firstContext();
             if (first != null) {
@@ -87,14 +85,11 @@ final class Transport {
             return;
         }
         // The client would not notice a closed channel, so it gets an end of stream or an expired connect timeout.
-        SelectionKey key = (SelectionKey) current;
         SocketChannel channel = (SocketChannel) key.channel();
         if (channel.isConnected()) {
             channel.shutdownInput();
         } else {
-            // From 3.9.3, the client expires the session by lastHeard, and counts the connect timeout from lastSend instead.
-            boolean isOlder = Version.getVersion().matches("3\\.([0-8]\\.|9\\.[0-2](?!\\d)).*");
-            field(connection, isOlder ? "lastHeard" : "lastSend").setLong(connection, Time.currentElapsedTime() - LONG_AGO_MS);
+            field(connection, "lastSend").setLong(connection, Time.currentElapsedTime() - LONG_AGO_MS);
         }
         key.selector().wakeup();
     }

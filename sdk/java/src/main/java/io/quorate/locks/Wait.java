@@ -106,7 +106,7 @@ final class Wait {
         try {
             return response.join();
         } catch (CompletionException error) {
-            throw error.getCause() instanceof Exception ? (Exception) error.getCause() : error;
+            throw error.getCause() instanceof Exception cause ? cause : error;
         }
     }
 }

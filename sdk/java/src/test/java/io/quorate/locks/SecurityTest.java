@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -42,10 +43,14 @@ class SecurityTest {
         return Files.writeString(directory.resolve(name), text).toString();
     }
 
+    private Map<String, String> variables() {
+        return Map.of("QUORATE_SERVER", "localhost:" + port,
+                "QUORATE_CA", directory + "/certs/ca.pem", "QUORATE_CERT", directory + "/certs/client.pem");
+    }
+
     /** Yields the schemes by which the server knows the client. */
     private CompletableFuture<List<String>> connect(Map<String, String> variables) {
-        Map<String, String> all = new HashMap<>(Map.of("QUORATE_SERVER", "localhost:" + port,
-                "QUORATE_CA", directory + "/certs/ca.pem", "QUORATE_CERT", directory + "/certs/client.pem"));
+        Map<String, String> all = new HashMap<>(variables());
         all.putAll(variables);
         return spawn(() -> {
             try (CuratorFramework client = new Quorate.Builder(all).connect()) {
@@ -56,7 +61,7 @@ class SecurityTest {
     }
 
     private Process serve(String... settings) throws Exception {
-        assertEquals(0, quorate("certs", "init").waitFor());
+        assertEquals(0, quorate("certs", "init", "localhost,127.0.0.1,alias.invalid").waitFor());
         try (ServerSocket free = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
             port = free.getLocalPort();
         }
@@ -77,6 +82,18 @@ class SecurityTest {
     }
 
     @Test
+    void aServerWithOnlyTls13AnswersAProbe() throws Exception {
+        Process server = serve("ssl.enabledProtocols=TLSv1.3");
+        try (CuratorFramework client = new Quorate.Builder(variables()).connect()) {
+            String reply = Probe.explain(new InetSocketAddress("localhost", port),
+                    client.getZookeeperClient().getZooKeeper().getClientConfig(), 60_000, new CompletableFuture<>());
+            assertTrue(reply.startsWith("the server responds"), reply);
+        } finally {
+            server.destroyForcibly().waitFor();
+        }
+    }
+
+    @Test
     void theVariablesSecureTheConnection() throws Exception {
         String module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
         String jaas = file("jaas.conf", "Server { " + module + " user_ann=\"secret\"; };\n"
@@ -91,7 +108,9 @@ class SecurityTest {
             assertTrue(connect(Map.of("QUORATE_CERT", file("tls.crt", both.substring(0, key)),
                     "QUORATE_KEY", file("tls.key", both.substring(key)), "QUORATE_SERVER", "127.0.0.1:" + port,
                     "QUORATE_SERVER_NAME", "localhost")).join().contains("x509"));
-            assertTrue(connect(Map.of("QUORATE_AUTH", "sasl:ann:secret")).join().contains("sasl"));
+            // A password must not change how TLS verifies the name, which need not resolve.
+            assertTrue(connect(Map.of("QUORATE_AUTH", "sasl:ann:secret", "QUORATE_SERVER_NAME", "alias.invalid")).join()
+                    .contains("sasl"));
             assertTrue(connect(Map.of("QUORATE_AUTH", "@" + jaas + "#Other")).join().contains("sasl"));
             String refusal = failureOf(connect(Map.of("QUORATE_AUTH", "sasl:ann:wrong"))).getMessage();
             assertTrue(refusal.contains("cannot log in"), refusal);

@@ -12,6 +12,10 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import io.quorate.locks.testing.QuorateExtension;
 import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.SocketException;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -39,6 +43,19 @@ class StopTest extends ServerTestBase {
                 assertFalse(Thread.interrupted());
             }
         }));
+    }
+
+    @Test
+    void aSocketThatTheSignalClosesOnAVirtualThreadCountsAsAStop() throws Exception {
+        try (var silent = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+                var socket = new Socket(silent.getInetAddress(), silent.getLocalPort())) {
+            var holder = new FutureTask<>(() -> assertThrowsExactly(LockException.Stopped.class, () -> lock.run(held -> {
+                revoke("/lock");
+                socket.getInputStream().read();
+            })));
+            Thread.startVirtualThread(holder);
+            assertInstanceOf(SocketException.class, holder.get().getCause());
+        }
     }
 
     @Test

@@ -6,10 +6,8 @@ import static java.nio.file.StandardCopyOption.REPLACE_EXISTING;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import io.quorate.locks.internal.EndedTests;
-import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStream;
-import java.io.InputStreamReader;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -23,7 +21,7 @@ import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.BeforeEachCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
 
-/** A JUnit 5 extension that gives each test fresh servers with injectable faults. It runs {@code quorate dev}. */
+/** A JUnit extension that gives each test fresh servers with injectable faults. It runs {@code quorate dev}. */
 public final class QuorateExtension implements BeforeEachCallback, AfterEachCallback {
     private static final Duration LIMIT = Duration.ofMinutes(2);
     private static final HttpClient HTTP =
@@ -59,7 +57,7 @@ public final class QuorateExtension implements BeforeEachCallback, AfterEachCall
                 starting.destroy();
                 return null;
             });
-            String line = new BufferedReader(new InputStreamReader(process.getInputStream(), UTF_8)).readLine();
+            String line = process.inputReader(UTF_8).readLine();
             ready.complete(null);
             if (line == null) {
                 throw new IOException(program + " dev did not start: " + Files.readString(log));
