@@ -3,7 +3,7 @@
 #   docker build --build-arg QUORATE_COMMIT="$(git rev-parse --short=10 HEAD)" -t quorate .
 #
 # The files are those of `packaging/release image`. Keep the settings of the last stage equal to those in packaging/image.
-FROM docker.io/library/rust:1.95.0-bookworm AS build
+FROM docker.io/library/rust:1.100.1-bookworm AS build
 # The commit that `quorate --version` reports.
 ARG QUORATE_COMMIT
 WORKDIR /src

@@ -42,6 +42,10 @@ impl TlsArgs {
         }
         ensure!(!roots.is_empty(), "{}: no certificate", trusted.display());
         let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(own)?.collect();
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange, but builds for every target without CMake"
+        )]
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -14,7 +14,7 @@ use quorate_protocol::frame::write_frame;
 use quorate_protocol::request::{Create, PathOnly, SetData, Watched};
 use quorate_protocol::{AclEntry, Request, RequestHeader, Stat, Xid, jute};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::error::WrongAnswer;
 use crate::run::RunConfig;

@@ -19,6 +19,10 @@ use crate::refusal::number;
 pub(crate) type Way = &'static dyn SignatureVerificationAlgorithm;
 
 /// The algorithms that the TLS library supports.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but builds for every target without CMake"
+)]
 pub(crate) static KNOWN: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| library::default_provider().signature_verification_algorithms);
 

@@ -51,7 +51,7 @@ pub(crate) fn begin_small() {
 /// effect unless `begin_small` disabled them.
 pub(crate) async fn grow() -> Infallible {
     if MAY_DECIDE.get() != Some(&true) {
-        return pending().await;
+        pending::<()>().await;
     }
     let mut pause = PAUSE_MIN;
     let mut was_large = false;

@@ -126,7 +126,7 @@ pub(crate) async fn watch(server: &Server) -> Infallible {
 
 async fn give_signs<F: Future<Output = ()>>(moves: impl Fn() -> F) -> Infallible {
     let Some(interval) = watchdog_interval() else {
-        return pending().await;
+        pending().await
     };
     loop {
         moves().await;

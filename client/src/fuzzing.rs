@@ -159,7 +159,7 @@ impl Bench {
                 is_cancelled: false,
             }
         });
-        let wait_limit = Some(Duration::from_secs(2)).filter(|_| !body.len().is_multiple_of(5));
+        let wait_limit = (!body.len().is_multiple_of(5)).then_some(Duration::from_secs(2));
         self.queue.join(Call {
             may_repeat: !target.is_write(),
             target,

@@ -109,7 +109,7 @@
 //! # Platform support
 //!
 //! Tested on Linux. This crate and `quorate-recipes` also compile for macOS and Windows, but have
-//! not been run there. Both require Rust 1.88.
+//! not been run there. Both require Rust 1.100.
 //!
 //! To test a service against servers with injected faults, see the `quorate-testing` crate.
 

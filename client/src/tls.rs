@@ -344,6 +344,10 @@ impl Recipe {
         let trust = Arc::new(Trust::new(trusted, self.not_safe));
         let hosts = Hosts::new(trust, !self.any_host_name);
         // Use an explicit crypto provider, regardless of the process-wide default.
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange, but builds for every target without CMake"
+        )]
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("the provider has the default protocol versions")

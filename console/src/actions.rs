@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use quorate_client::Zxid;
 use quorate_protocol::ZnodePath;
@@ -128,12 +128,12 @@ fn back(visit: &Visit, name: &str, path: &str, done: &str) -> String {
     link(view, &[("path", path), ("done", done)])
 }
 
-fn check(visit: &Visit, name: &str, text: &str) -> Markup {
+fn check(visit: &Visit, name: &str, text: &str) -> Html {
     html! { label.check { input type="checkbox" name=(name) checked[visit.value(name).is_some()]; (text) } }
 }
 
 /// Identifies the znode that a form is about. After a failure, that is still the one that the form first showed.
-fn created_field(visit: &Visit, czxid: Zxid) -> Markup {
+fn created_field(visit: &Visit, czxid: Zxid) -> Html {
     html! { input type="hidden" name="created" value=(created(visit).unwrap_or(czxid).0); }
 }
 
@@ -141,7 +141,7 @@ fn created(visit: &Visit) -> Option<Zxid> {
     visit.text("created").parse().ok().map(Zxid)
 }
 
-fn data_fields(visit: &Visit, text: &str, is_hex: bool) -> Markup {
+fn data_fields(visit: &Visit, text: &str, is_hex: bool) -> Html {
     html! {
         // Browsers drop the first end of a line.
         label { "Data" textarea name="data" rows="14" spellcheck="false" { "\n" (text) } }

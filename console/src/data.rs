@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::Read as _;
 
 use flate2::read::MultiGzDecoder;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::failure::Failure;
 use crate::page::{bytes, link};
@@ -41,7 +41,7 @@ pub(crate) fn check_json(data: &[u8]) -> Result<(), Failure> {
 }
 
 /// In the form that is `wanted`, or else in the one that suits them. `view` and `subject` make the links to other forms.
-pub(crate) fn shown((view, subject): (&str, (&str, &str)), stored: &[u8], wanted: &str) -> Markup {
+pub(crate) fn shown((view, subject): (&str, (&str, &str)), stored: &[u8], wanted: &str) -> Html {
     let plain = gunzipped(stored);
     let data = plain
         .as_deref()

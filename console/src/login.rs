@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest as _, Request};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_server::admin::access::{ACCESS_FILE, LOCAL_SCHEME};
 
 use crate::page;
@@ -39,7 +39,7 @@ pub(crate) async fn form(visit: Visit) -> Response {
     }
 }
 
-fn fields(visit: &Visit, refusal: Option<&str>) -> Markup {
+fn fields(visit: &Visit, refusal: Option<&str>) -> Html {
     html! {
         h1 { "Log in" }
         @if let Some(why) = refusal { p.trouble role="alert" { (why) } }

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::time::{Duration, SystemTime};
 
 use axum::http::StatusCode;
-use axum::response::{Html, IntoResponse as _, Redirect, Response};
-use maud::{DOCTYPE, Markup, html};
+use axum::response::{Html as HtmlBody, IntoResponse as _, Redirect, Response};
+use maud::{DOCTYPE, Html, html};
 use quorate_client::SessionId;
 use quorate_server::locks::Contender;
 
@@ -14,7 +14,7 @@ use crate::text::escaped;
 use crate::visit::Visit;
 
 /// The body of a view.
-pub(crate) type Shown = Result<Markup, Failure>;
+pub(crate) type Shown = Result<Html, Failure>;
 
 /// The name and the title of each section's first view.
 const MENU: [(&str, &str); 9] = [
@@ -37,12 +37,12 @@ const SHOWN_CHARS_MAX: usize = 300;
 /// The admin port reads no longer request, so a link with a longer value could not be followed.
 pub(crate) const LINK_BYTES_MAX: usize = 32 << 10;
 
-pub(crate) fn no_head(_: &Visit) -> Markup {
+pub(crate) fn no_head(_: &Visit) -> Html {
     html! {}
 }
 
 /// A page that is no view.
-pub(crate) fn still(visit: &Visit, title: &str, main: &Markup) -> Html<String> {
+pub(crate) fn still(visit: &Visit, title: &str, main: &Html) -> HtmlBody<String> {
     whole(visit, title, None, main)
 }
 
@@ -56,8 +56,8 @@ pub(crate) fn whole(
     visit: &Visit,
     title: &str,
     view: Option<(&str, bool)>,
-    main: &Markup,
-) -> Html<String> {
+    main: &Html,
+) -> HtmlBody<String> {
     let server = visit
         .server()
         .map(|server| format!("server {}", server.config.server_id.max(1)));
@@ -104,14 +104,14 @@ pub(crate) fn whole(
             }
         }
     };
-    Html(page.into_string())
+    HtmlBody(page.into_string())
 }
 
 pub(crate) fn status_of(failure: &Failure) -> StatusCode {
     failure.status.into()
 }
 
-pub(crate) fn trouble(failure: &Failure) -> Markup {
+pub(crate) fn trouble(failure: &Failure) -> Html {
     html! {
         p.trouble role="alert" {
             (failure.message.trim_end_matches('.')) "."
@@ -131,21 +131,21 @@ pub(crate) fn link(view: &str, values: &[(&str, &str)]) -> String {
 }
 
 /// Text that clients have chosen: it can neither turn its neighbours round nor fill the page.
-pub(crate) fn foreign(text: &str) -> Markup {
+pub(crate) fn foreign(text: &str) -> Html {
     let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
     html! { bdi { (escaped(&shown)) @if shown.len() < text.len() { "…" } } }
 }
 
 /// A button that copies `text` exactly. The style sheet labels it, so that it is no part of a selection.
-pub(crate) fn copy(text: &str) -> Markup {
+pub(crate) fn copy(text: &str) -> Html {
     html! { @if text.len() <= LINK_BYTES_MAX { button.copy type="button" aria-label="Copy" data-copy=(text) {} } }
 }
 
-pub(crate) fn znode_link(path: &str, text: &str) -> Markup {
+pub(crate) fn znode_link(path: &str, text: &str) -> Html {
     html! { a.path href=(link("tree", &[("path", path)])) { (foreign(text)) } }
 }
 
-pub(crate) fn lock_link(path: &str) -> Markup {
+pub(crate) fn lock_link(path: &str) -> Html {
     html! { a.path href=(link("lock", &[("path", path)])) { (foreign(path)) } }
 }
 
@@ -170,21 +170,21 @@ pub(crate) fn below(parent: &str, name: &str) -> String {
     }
 }
 
-pub(crate) fn session_link(session: SessionId) -> Markup {
+pub(crate) fn session_link(session: SessionId) -> Html {
     html! { a.path href=(link("session", &[("id", &session.to_string())])) { (session) } }
 }
 
 /// Leads to the page that asks whether an action is meant.
-pub(crate) fn action(name: &str, text: &str, values: &[(&str, &str)]) -> Markup {
+pub(crate) fn action(name: &str, text: &str, values: &[(&str, &str)]) -> Html {
     html! { a.button href=(link("act", &[&[("do", name)], values].concat())) { (text) } }
 }
 
 /// On a narrow screen each row becomes a list, for which the cells have their headings.
 pub(crate) fn table<const N: usize>(
     headings: [&str; N],
-    rows: impl IntoIterator<Item = [Markup; N]>,
+    rows: impl IntoIterator<Item = [Html; N]>,
     if_none: &str,
-) -> Markup {
+) -> Html {
     let mut rows = rows.into_iter().peekable();
     html! {
         @if rows.peek().is_none() { p.none { (if_none) } } @else {
@@ -197,17 +197,17 @@ pub(crate) fn table<const N: usize>(
 }
 
 /// Text in a cell.
-pub(crate) fn said(value: impl Display) -> Markup {
+pub(crate) fn said(value: impl Display) -> Html {
     html! { (value.to_string()) }
 }
 
 /// A dash where it is not known.
-pub(crate) fn maybe(value: Option<impl Display>) -> Markup {
+pub(crate) fn maybe(value: Option<impl Display>) -> Html {
     value.map_or_else(|| said("–"), said)
 }
 
 /// A state, by a sign as well as by a colour.
-pub(crate) fn badge(is_good: bool, text: &str) -> Markup {
+pub(crate) fn badge(is_good: bool, text: &str) -> Html {
     html! { span class=(if is_good { "badge good" } else { "badge bad" }) { (text) } }
 }
 
@@ -243,7 +243,7 @@ pub(crate) fn ms_of(time: SystemTime) -> i64 {
 }
 
 /// How long ago a time was, in milliseconds since 1970; 0 is never.
-pub(crate) fn age(ms: i64) -> Markup {
+pub(crate) fn age(ms: i64) -> Html {
     let age = u64::try_from(ms_of(SystemTime::now()).saturating_sub(ms)).unwrap_or(0);
     html! { @if ms > 0 { time title=(time_text(ms)) { (span(age)) } } @else { "–" } }
 }

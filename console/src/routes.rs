@@ -4,10 +4,10 @@
 //! `tests/end-to-end/entry_points/README.md` has the same rows, and an end-to-end test tries each of them.
 
 use axum::extract::Request;
-use axum::response::{Html, IntoResponse as _, Response};
+use axum::response::{Html as HtmlBody, IntoResponse as _, Response};
 use axum::routing::MethodFilter;
 use futures_util::future::{BoxFuture, FutureExt as _};
-use maud::Markup;
+use maud::Html;
 
 use crate::logins::Login;
 use crate::page::{self, Shown};
@@ -47,7 +47,7 @@ pub(crate) struct View {
     /// The entry of the menu that it belongs to.
     pub(crate) section: &'static str,
     /// What stands above it and is never replaced, as somebody may be typing there.
-    pub(crate) head: fn(&Visit) -> Markup,
+    pub(crate) head: fn(&Visit) -> Html,
     pub(crate) body: fn(&Visit) -> BoxFuture<'_, Shown>,
     pub(crate) is_live: bool,
 }
@@ -109,7 +109,7 @@ pub(crate) static ROUTES: &[Route] = &[
     Route::get(
         "outline",
         Handler::WithoutLogin(Needs::Reader, |visit, _| {
-            tree::outline(visit).map(Html::into_response).boxed()
+            tree::outline(visit).map(HtmlBody::into_response).boxed()
         }),
     ),
     Route::get(
@@ -158,7 +158,7 @@ impl Route {
                 Ok(()) => answer(visit, request).await,
                 Err(failure) => (
                     page::status_of(&failure),
-                    Html(page::trouble(&failure).into_string()),
+                    HtmlBody(page::trouble(&failure).into_string()),
                 )
                     .into_response(),
             },

@@ -2,8 +2,6 @@
 //!
 //! This binary belongs to the CI tier: `cargo test --workspace` does not run it, and a missing program is a failure.
 
-#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
-
 mod cli;
 mod client;
 mod etcd;

@@ -3,8 +3,6 @@
 //! A test that needs root or a program other than Rust and a C compiler is marked `#[ignore = "CI tier: ..."]`.
 //! `.ci/run` runs all of those.
 
-#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
-
 mod diagnostics;
 mod ensemble;
 mod entry_points;

@@ -1,5 +1,4 @@
 //! The hook that keeps APT from deleting Quorate's data with the package `zookeeper`.
-#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! A release has a version of its own, and all that is handed out with it names that one.
-#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -72,7 +72,7 @@ fn chance_of_sum(ranks: impl Iterator<Item = usize>, sum_max: usize) -> f64 {
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -13,23 +13,23 @@ fn x509_cert_extracts_the_same_fields() {
     for (name, bytes) in Samples::read().0 {
         let ours = Certificate::parse(&bytes).unwrap();
         let theirs = x509_cert::Certificate::from_der(&bytes).expect(name);
-        assert_eq!(ours.signature, theirs.signature.raw_bytes(), "{name}");
-        let theirs = theirs.tbs_certificate;
+        assert_eq!(ours.signature, theirs.signature().raw_bytes(), "{name}");
+        let theirs = theirs.tbs_certificate();
         for (ours, theirs) in [
             (ours.signed.to_vec(), theirs.to_der()),
-            (sequence(&[ours.issuer]), theirs.issuer.to_der()),
-            (sequence(&[ours.subject]), theirs.subject.to_der()),
+            (sequence(&[ours.issuer]), theirs.issuer().to_der()),
+            (sequence(&[ours.subject]), theirs.subject().to_der()),
             (
                 ours.key.whole.to_vec(),
-                theirs.subject_public_key_info.to_der(),
+                theirs.subject_public_key_info().to_der(),
             ),
         ] {
             assert_eq!(Ok(ours), theirs, "{name}");
         }
-        let validity = [theirs.validity.not_before, theirs.validity.not_after];
+        let validity = [theirs.validity().not_before, theirs.validity().not_after];
         let validity = validity.map(|it| it.to_unix_duration().as_secs().cast_signed());
         assert_eq!([ours.not_before, ours.not_after], validity, "{name}");
-        for extension in theirs.extensions.unwrap_or_default() {
+        for extension in theirs.extensions().into_iter().flatten() {
             let (id, value) = (
                 extension.extn_id.as_bytes(),
                 extension.extn_value.as_bytes(),

@@ -103,6 +103,10 @@ fn server_config(
     clients: Option<&Authority>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> Arc<ServerConfig> {
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange, but builds for every target without CMake"
+    )]
     let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)

@@ -114,17 +114,9 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-    use std::task::Wake;
-
     use quorate_protocol::EventType;
 
     use super::*;
-
-    struct Nothing;
-    impl Wake for Nothing {
-        fn wake(self: Arc<Self>) {}
-    }
 
     fn event(zxid: i64) -> Event {
         Event {
@@ -135,8 +127,7 @@ mod tests {
     }
 
     fn all(queue: &Queue) -> Vec<Item> {
-        let waker = Waker::from(Arc::new(Nothing));
-        let mut context = Context::from_waker(&waker);
+        let mut context = Context::from_waker(Waker::noop());
         std::iter::from_fn(|| match queue.poll(&mut context) {
             Poll::Ready(Ok(item)) => Some(item),
             _ => None,
@@ -173,8 +164,7 @@ mod tests {
         queue.end(End::Closed);
         queue.push(event(2), Zxid(2));
         assert_eq!(all(&queue), [Item::Event(event(1))]);
-        let waker = Waker::from(Arc::new(Nothing));
-        let ended = queue.poll(&mut Context::from_waker(&waker));
+        let ended = queue.poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(ended, Poll::Ready(Err(End::Closed)));
     }
 }

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::SystemTime;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_client::{EventType, Zxid};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{Changed, ExtendedRead, GetChanges};
@@ -36,7 +36,7 @@ const KINDS: [(&str, EventType); 3] = [
     ("deleted", EventType::NodeDeleted),
 ];
 
-pub(crate) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Html {
     html! {
         h1 { "Changes" }
         form.bar action="changes" {
@@ -140,7 +140,7 @@ fn options(server: &Node) -> String {
 }
 
 /// The command that restores what a row has deleted or replaced, and nothing else.
-fn undo(row: &Row, options: &str) -> Markup {
+fn undo(row: &Row, options: &str) -> Html {
     let scope = match word(&row.change) {
         _ if row.change.path.len() > COMMAND_PATH_BYTES_MAX => return html! {},
         "deleted" => "",

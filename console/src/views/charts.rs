@@ -1,6 +1,6 @@
 //! The last hour of this server, as SVG.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_server::admin::samples::Sample;
 
 use crate::page::{Shown, clock_time};
@@ -81,7 +81,7 @@ fn figure(value: f64) -> String {
     }
 }
 
-fn chart(title: &str, series: &[Series], samples: &[(i64, Sample)], span_ms: i64) -> Markup {
+fn chart(title: &str, series: &[Series], samples: &[(i64, Sample)], span_ms: i64) -> Html {
     let values = series
         .iter()
         .flat_map(|(_, of)| samples.iter().filter_map(|(_, it)| of(it)));

@@ -1,7 +1,7 @@
 //! The servers of this ensemble, and those of all contexts.
 
 use futures_util::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_server::health::reports;
 use quorate_server::peers::wire::ServerReport;
 use quorate_server::raft::leadership::Leadership;
@@ -179,7 +179,7 @@ pub(crate) async fn of_contexts(visit: &Visit) -> Shown {
     })
 }
 
-fn card(Context { name, servers }: Context) -> Markup {
+fn card(Context { name, servers }: Context) -> Html {
     let servers = match servers {
         Ok(servers) => servers,
         Err(failure) => return html! { section { h2 { (name) } (trouble(&failure)) } },

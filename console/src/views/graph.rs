@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_server::locks::{Contender, Kind, Lock};
 
 use crate::page::{count, foreign, link, who};
@@ -74,7 +74,7 @@ struct Arrow {
     is_in_cycle: bool,
 }
 
-pub(crate) fn of(locks: &[Lock]) -> Markup {
+pub(crate) fn of(locks: &[Lock]) -> Html {
     let locks: Vec<_> = locks
         .iter()
         // A standby of an election is not blocked.

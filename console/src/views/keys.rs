@@ -1,6 +1,6 @@
 //! The keys of the etcd API, by prefix.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_state::kv::{Keys, Pair};
 
 use crate::data;
@@ -9,7 +9,7 @@ use crate::visit::Visit;
 
 const KEYS_SHOWN: usize = 100;
 
-pub(crate) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Html {
     html! {
         h1 { "etcd keys" }
         form.bar action="keys" { label { "Prefix" input name="prefix" value=(visit.text("prefix")); } button { "List" } }
@@ -74,10 +74,10 @@ pub(crate) async fn one(visit: &Visit) -> Shown {
     })
 }
 
-fn name(pair: &Pair) -> Markup {
+fn name(pair: &Pair) -> Html {
     foreign(&String::from_utf8_lossy(&pair.key))
 }
 
-fn lease(pair: &Pair) -> Markup {
+fn lease(pair: &Pair) -> Html {
     maybe((pair.lease != 0).then(|| format!("{:x}", pair.lease)))
 }

@@ -1,6 +1,6 @@
 //! Who held locks and led elections, when, and why that ended.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_server::locks::{Cause, HistoryQuery, Tenure};
 use quorate_server::serving::node::Node;
 
@@ -10,7 +10,7 @@ use crate::visit::Visit;
 
 const TENURES_SHOWN: usize = 100;
 
-pub(crate) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Html {
     html! {
         h1 { "History of locks and elections" }
         form.bar action="lock-history" { label { "Subtree" input name="path" value=(visit.text("path")); } button { "Filter" } }
@@ -48,12 +48,12 @@ impl History {
     }
 
     /// The timeline and the table of one lock.
-    pub(super) fn of_one_lock(&self, now_ms: i64) -> Markup {
+    pub(super) fn of_one_lock(&self, now_ms: i64) -> Html {
         let shown = &self.tenures[..self.tenures.len().min(TENURES_SHOWN)];
         html! { (timeline::of(shown, now_ms)) (self.table(false)) }
     }
 
-    fn table(&self, has_paths: bool) -> Markup {
+    fn table(&self, has_paths: bool) -> Html {
         let shown = self.tenures.iter().take(TENURES_SHOWN);
         let none = "No holders are on record.";
         let rows = match has_paths {
@@ -91,7 +91,7 @@ pub(super) fn holder_of(tenure: &Tenure) -> &str {
     name.or(tenure.session.as_ref()).map_or("–", String::as_str)
 }
 
-fn cells(tenure: &Tenure) -> [Markup; 5] {
+fn cells(tenure: &Tenure) -> [Html; 5] {
     let since_ms = Some(tenure.since_ms).filter(|ms| *ms > 0);
     let held = tenure.until_ms.zip(since_ms).map(|(until, since)| {
         let ms = until.saturating_sub(since).max(0).unsigned_abs();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_client::SessionId;
 use quorate_server::health::reports;
 use quorate_server::locks::{Contender, ETCD_PREFIX, Kind, Lock, Record, Revocation, lock_of};
@@ -61,7 +61,7 @@ pub(crate) async fn obeys(server: &Node, lock: &Lock, holder: &Contender) -> boo
 }
 
 /// How long a contender keeps its place if its client is not heard from again.
-fn lease_left(lock: &Lock, contender: &Contender, server: &Node, contacts: &Contacts) -> Markup {
+fn lease_left(lock: &Lock, contender: &Contender, server: &Node, contacts: &Contacts) -> Html {
     let left_ms = match lock.is_etcd() {
         true => server.replica.lease_left_ms(contender.session),
         false => SessionId::new(contender.session).and_then(|session| contacts.left_ms(session)),
@@ -80,11 +80,11 @@ fn sessions<'a>(
         .filter_map(|it| SessionId::new(it.session))
 }
 
-fn conflict(lock: &Lock) -> Markup {
+fn conflict(lock: &Lock) -> Html {
     html! { @if lock.has_conflict() { p.trouble { (lock_link(&lock.path)) " has several holders: " (Lock::CONFLICT) "." } } }
 }
 
-pub(crate) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Html {
     html! {
         h1 { "Locks and elections" }
         form.bar action="locks" {
@@ -216,14 +216,14 @@ fn kind_of(lock: &Lock) -> String {
 }
 
 /// The badges behind a contender's identity.
-fn standing(lock: &Lock, contender: &Contender, is_penalized: bool) -> Markup {
+fn standing(lock: &Lock, contender: &Contender, is_penalized: bool) -> Html {
     html! {
         @if let Some(rank) = lock.rank(contender) { " " span.badge { "rank " (foreign(rank)) } }
         @if is_penalized { " " (badge(false, "penalized")) }
     }
 }
 
-fn penalties(lock: &Lock, now_ms: i64) -> Markup {
+fn penalties(lock: &Lock, now_ms: i64) -> Html {
     let all = lock
         .record
         .iter()

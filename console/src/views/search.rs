@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use regex::bytes::RegexBuilder;
 
 use super::tree;
@@ -21,7 +21,7 @@ const STEP: i32 = 200;
 /// After so long others have their turn.
 const TURN: Duration = Duration::from_micros(500);
 
-pub(crate) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Html {
     html! {
         h1 { "Search" }
         form.bar action="search" role="search" {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::join;
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_client::SessionId;
 use quorate_protocol::Response;
 use quorate_server::health::reports::{self, REPORTED_MAX};
@@ -96,7 +96,7 @@ impl EtcdClients {
         count(known) + if self.is_complete { "" } else { "+" }
     }
 
-    fn listed(&self, shows_users: bool) -> Markup {
+    fn listed(&self, shows_users: bool) -> Html {
         let rows = self.clients.iter().map(|it| {
             let is_named = shows_users && !it.user.is_empty();
             [
@@ -134,7 +134,7 @@ async fn with_loads(visit: &Visit, server: &Node) -> (Vec<SessionId>, Arc<Loads>
     (ids, loads)
 }
 
-async fn listed(visit: &Visit, server: &Node, ids: &[SessionId], loads: &Loads) -> Markup {
+async fn listed(visit: &Visit, server: &Node, ids: &[SessionId], loads: &Loads) -> Html {
     let contacts = Contacts::of(server, ids).await;
     let shows_users = visit.may_read().is_ok();
     let rows = ids.iter().filter_map(|id| {

@@ -1,6 +1,6 @@
 //! Draws tenures on a time axis, one row for each holder, so that failures stand out from planned hand-overs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_server::locks::Tenure;
 
 use super::lock_history::holder_of;
@@ -12,7 +12,7 @@ const ROWS_MAX: usize = 12;
 const WIDTH_MIN: f64 = 0.3;
 
 /// `tenures` are ordered with the newest first.
-pub(super) fn of(tenures: &[Tenure], now_ms: i64) -> Markup {
+pub(super) fn of(tenures: &[Tenure], now_ms: i64) -> Html {
     let mut rows: Vec<(&str, Vec<&Tenure>)> = Vec::new();
     for tenure in tenures.iter().filter(|it| it.since_ms > 0) {
         match rows.iter().position(|(name, _)| *name == holder_of(tenure)) {

@@ -1,7 +1,7 @@
 //! One znode, and a page of its children.
 
-use axum::response::Html;
-use maud::{Markup, html};
+use axum::response::Html as HtmlBody;
+use maud::{Html, html};
 use quorate_client::{AclEntry, Perms, SessionId, Stat};
 use quorate_protocol::Response;
 use quorate_protocol::extension::{ExtendedRead, GetChildrenAfter, Page};
@@ -21,7 +21,7 @@ use crate::visit::Visit;
 
 const CHILDREN_SHOWN: i32 = 100;
 
-pub(crate) fn head(visit: &Visit) -> Markup {
+pub(crate) fn head(visit: &Visit) -> Html {
     html! {
         div.bar {
             form action="tree" { label { "Path" input name="path" value=(visit.value("path").unwrap_or("/")); } button { "Go" } }
@@ -37,7 +37,7 @@ pub(crate) fn head(visit: &Visit) -> Markup {
 }
 
 /// A page of a znode's children, as a list for the script to insert into the expandable tree.
-pub(crate) async fn outline(visit: Visit) -> Html<String> {
+pub(crate) async fn outline(visit: Visit) -> HtmlBody<String> {
     let list = || {
         let (server, path) = (visit.may_read()?, visit.path()?);
         let read = server.replica.inspect(|state| {
@@ -79,7 +79,7 @@ pub(crate) async fn outline(visit: Visit) -> Html<String> {
             }
         })
     };
-    Html(
+    HtmlBody(
         list()
             .unwrap_or_else(|failure| trouble(&failure))
             .into_string(),
@@ -244,7 +244,7 @@ pub(crate) async fn znode(visit: &Visit) -> Shown {
     })
 }
 
-fn crumbs(path: &str) -> Markup {
+fn crumbs(path: &str) -> Html {
     let ends = path
         .match_indices('/')
         .map(|(at, _)| at)
@@ -268,7 +268,7 @@ fn kind_of(state: &State, path: &str) -> String {
     }
 }
 
-fn in_words(stat: &Stat, kind: &str) -> Markup {
+fn in_words(stat: &Stat, kind: &str) -> Html {
     html! {
         dl.facts {
             dt { "Type" }
@@ -284,7 +284,7 @@ fn in_words(stat: &Stat, kind: &str) -> Markup {
     }
 }
 
-fn entry(entry: &AclEntry) -> [Markup; 2] {
+fn entry(entry: &AclEntry) -> [Html; 2] {
     let perms = [
         (Perms::READ, "read"),
         (Perms::WRITE, "write"),

@@ -1,6 +1,6 @@
 //! Who uses what: rates by client and by namespace, for both ports and all servers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use quorate_server::traffic::Rates;
 
 use crate::page::{Shown, bytes, count, foreign, link, said, table};
@@ -8,7 +8,7 @@ use crate::visit::Visit;
 
 const LINES_MAX: usize = 50;
 
-fn cells(rates: &Rates) -> [Markup; 4] {
+fn cells(rates: &Rates) -> [Html; 4] {
     [
         said(count(rates.writes_per_second)),
         said(count(rates.reads_per_second)),

@@ -227,8 +227,9 @@ fn elements(page: &[u8]) -> Option<(u16, impl Iterator<Item = Element>)> {
     let (kind, count) = (header.get_u16_le(), usize::from(header.get_u16_le()));
     let table = page.get(HEADER_BYTES..HEADER_BYTES + count * ELEMENT_BYTES)?;
     let offsets = (HEADER_BYTES..).step_by(ELEMENT_BYTES);
-    let elements = table.chunks_exact(ELEMENT_BYTES).zip(offsets);
-    let elements = elements.map(move |(mut fields, offset)| {
+    let elements = table.as_chunks::<ELEMENT_BYTES>().0.iter().zip(offsets);
+    let elements = elements.map(move |(fields, offset)| {
+        let mut fields = fields.as_slice();
         if kind == LEAF_PAGE {
             let _flags = fields.get_u32_le();
         }

@@ -118,6 +118,6 @@ impl fmt::Display for ZnodePath {
 
 impl fmt::Debug for ZnodePath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", &self.0)
+        write!(f, "{:?}", self.0)
     }
 }

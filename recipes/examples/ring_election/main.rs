@@ -9,7 +9,7 @@
 //! message. All begin an election at once. It is played with ids in the best, the worst and a random
 //! order, and the messages are counted and set beside the formulas; see [`Ring`], also for why this is
 //! **not the way** to elect a leader when there is such a service to ask.
-#![expect(clippy::print_stdout, reason = "it is there to be read")]
+#![allow(clippy::print_stdout, reason = "it is there to be read")]
 
 mod ring;
 

@@ -104,7 +104,7 @@ mod tests {
 
     use rand::rngs::SmallRng;
     use rand::seq::SliceRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

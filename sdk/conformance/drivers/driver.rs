@@ -1,5 +1,4 @@
 //! The conformance suite's driver for the Rust recipes. `sdk/README.md` describes its arguments and events.
-#![expect(clippy::print_stdout, reason = "the suite reads the events")]
 
 use std::env;
 use std::error::Error as StdError;

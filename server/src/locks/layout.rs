@@ -286,7 +286,7 @@ impl Contender {
 
     /// The recipes name a ranked candidate `_c_MARK-rank-RANK-PATTERN`.
     fn named_rank(&self) -> Option<&str> {
-        let name = Some(self.name()).filter(|_| self.style.library == Library::Quorate)?;
+        let name = (self.style.library == Library::Quorate).then(|| self.name())?;
         let rest = name.split_once('-')?.1.strip_prefix("rank-")?;
         let end = rest.find(|it: char| !it.is_ascii_digit() && it != '.' && it != '-')?;
         rest[..end].strip_suffix('-')

@@ -534,7 +534,12 @@ fn encode(identity: Identity) -> [u8; LENGTH] {
 /// `ensembles 4 * u64 | since i64 | forks u8 | copies u8 | was_single u8 | zeros | checksum u32`
 fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
-    for (place, ensemble) in bytes.chunks_exact_mut(8).zip(continued.ensembles) {
+    for (place, ensemble) in bytes
+        .as_chunks_mut::<8>()
+        .0
+        .iter_mut()
+        .zip(continued.ensembles)
+    {
         place.copy_from_slice(&ensemble.to_le_bytes());
     }
     bytes[32..40].copy_from_slice(&continued.since.to_le_bytes());
@@ -548,7 +553,7 @@ fn encode_continued(continued: &Continued) -> [u8; LENGTH] {
 /// `origin 6 * u64 | zeros | checksum u32`. Releases up to 0.2.0 ignore this block.
 fn encode_origin(origin: &StoredOrigin) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
-    for (place, word) in bytes.chunks_exact_mut(8).zip(origin) {
+    for (place, word) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(origin) {
         place.copy_from_slice(&word.to_le_bytes());
     }
     with_checksum(bytes)

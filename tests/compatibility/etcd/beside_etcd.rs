@@ -11,7 +11,7 @@ use quorate_tests::process::Process;
 use quorate_tests::this_test::{assert_has, number as variable};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::members::program;

@@ -23,7 +23,7 @@ use quorate_tests::shim::WallClock;
 use quorate_workload::{Disturbed, Recorder};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::holders::Holder;
 use crate::plan::{Act, DESCRIPTORS, Plan, Planned, Shape, Target};
@@ -313,7 +313,7 @@ impl<'a> Conductor<'a> {
     /// Picks a random directed link.
     fn link(&mut self) -> (u64, u64) {
         let all = self.ensemble.ids();
-        let mut pair = all.choose_multiple(&mut self.rng, 2).copied();
+        let mut pair = all.sample(&mut self.rng, 2).copied();
         pair.next().zip(pair.next()).expect("there are two servers")
     }
 

@@ -13,7 +13,7 @@ use quorate_checker::history::Fault;
 use quorate_tests::loop_disk::FileSystem;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The length of the phase in which faults begin.
 const FAULTS_MS: std::ops::Range<u64> = 7_000..12_000;

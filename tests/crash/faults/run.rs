@@ -20,7 +20,7 @@ use quorate_tests::server::Product;
 use quorate_tests::shim::{self, WallClock};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use crate::conductor::Conductor;
@@ -262,7 +262,7 @@ fn play(
     let all = conductor.ensemble.ids();
     let mut rng = StdRng::seed_from_u64(report.seed ^ 0xc07e);
     let majority = all.len() / 2 + 1;
-    let core: BTreeSet<u64> = all.choose_multiple(&mut rng, majority).copied().collect();
+    let core: BTreeSet<u64> = all.sample(&mut rng, majority).copied().collect();
     conductor.heal(&core)?;
     let enough = writes() + PROGRESS;
     match wait(conductor, within, || writes() >= enough)? {

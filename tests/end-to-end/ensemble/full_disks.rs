@@ -11,7 +11,7 @@ use quorate_tests::disk::SmallDisk;
 use quorate_tests::ensemble::{Ensemble, PATIENCE, Roles};
 use quorate_tests::scene::{CUTS_LOG, RESTLESS, Scene};
 use quorate_tests::this_test::{assert_has, say, until};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::ensemble::scene::{faults, ours, wait_for_line};
 

@@ -9,7 +9,7 @@ use quorate_protocol::Request;
 use quorate_tests::client::{Connection, authenticate, get_data, sync};
 use quorate_tests::scene::Scene;
 use quorate_tests::this_test::until;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use crate::ensemble::members::{CONFIG, SESSION_MS, config, ensemble, join_and_leave};

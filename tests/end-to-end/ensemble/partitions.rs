@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::faults::enter;
 use quorate_tests::scene::{PURGE, Scene};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::ensemble::scene::{faults, product};
 

@@ -8,7 +8,7 @@ use quorate_tests::client::{Connection, get_data, set_data};
 use quorate_tests::ensemble::Ensemble;
 use quorate_tests::scene::Scene;
 use quorate_tests::this_test::{say, until};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::ensemble::members::{CONFIG, text};
 use crate::ensemble::scene::{faults, ours, wait_for_line, wait_for_role};

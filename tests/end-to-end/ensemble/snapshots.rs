@@ -13,7 +13,7 @@ use quorate_tests::scene::{CUTS_LOG, Scene, play};
 use quorate_tests::server::Product;
 use quorate_tests::this_test::{say, until};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::ensemble::members::open;
 use crate::ensemble::scene::{ensemble, product, times};

@@ -143,7 +143,7 @@ fn leaders_are_killed_during_transactions_and_each_is_applied_whole_and_once_in_
     let all = json!({ "key": base64("k"), "range_end": base64("l"), "start_revision": 1 });
     let events = gateways[0].watch(&all).events_up_to(last);
     let mut values = Vec::new();
-    for (pair, revision) in events.chunks_exact(2).zip(2..) {
+    for (pair, revision) in events.as_chunks::<2>().0.iter().zip(2..) {
         assert_eq!(
             [&pair[0], &pair[1]].map(|event| number(&event["kv"]["mod_revision"])),
             [revision; 2]

@@ -12,7 +12,7 @@ use quorate_tests::client::{PERSISTENT, create, create_record, delete_record, ex
 use quorate_tests::this_test::{self, say, until};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::contained::{
     CAPACITY_BYTES, Contained, LIMIT_BYTES, REFUSED, batch_len, commit, hold_locks,
@@ -378,7 +378,7 @@ impl Life {
             false => team.name.clone(),
         };
         let cgroup = &scene.cgroups[usize::try_from(id).unwrap() - 1];
-        let cgroup = Some(cgroup).filter(|_| route == Route::Files);
+        let cgroup = (route == Route::Files).then_some(cgroup);
         let undo = format!("undo {top} --from {from} --before {moment} --yes");
         let has_declined = |code| matches!(code, Some(1 | 3 | 7));
         // The archive is a moment behind the log.

@@ -8,7 +8,7 @@ use quorate_tests::client::{
 use quorate_tests::disk::SmallDisk;
 use quorate_tests::this_test::{assert_has, until};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::contained::{Contained, LIMIT_BYTES, UNLIMITED, commit, flood};
 use super::*;

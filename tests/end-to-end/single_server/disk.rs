@@ -18,7 +18,7 @@ use quorate_tests::scene::Scene;
 use quorate_tests::shim;
 use quorate_tests::this_test::{assert_has, until};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::single_server::harness::{EXIT_STORAGE, ID, Node, PATIENCE, SYSTEM_ERROR, say};
 

@@ -8,7 +8,7 @@ use quorate_checker::Promise;
 use quorate_tests::ensemble::copy_folder;
 use quorate_tests::scene::{CUTS_LOG, Scene};
 use quorate_tests::this_test::{assert_has, number};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::single_server::harness::{ID, Node};
 

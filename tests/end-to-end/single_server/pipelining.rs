@@ -5,7 +5,7 @@ use std::thread;
 use quorate_protocol::Request;
 use quorate_tests::client::{Connection, create, exists, get_data, set_data, sync};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::single_server::harness::Node;
 

@@ -1,5 +1,4 @@
 //! The client crate at a server of each product: Apache ZooKeeper and Quorate.
-#![expect(clippy::unwrap_used, reason = "a test fails without a client")]
 
 use std::sync::Arc;
 use std::time::Duration;

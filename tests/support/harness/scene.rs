@@ -1,8 +1,4 @@
 //! A fault test: an ensemble, its clients and the injected faults, from startup to the verdict.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test fails where a server does not do what it is told"
-)]
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,7 +11,7 @@ use quorate_checker::history::Fault;
 use quorate_checker::{History, Tally, Thresholds, check};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::ensemble::{Ensemble, PATIENCE};
 use crate::faults::Weather;
@@ -146,7 +142,7 @@ impl Scene {
     /// Picks `count` random servers, which may include the leader.
     pub fn some(&mut self, count: usize) -> Vec<u64> {
         let ids = self.ensemble.ids();
-        ids.choose_multiple(&mut self.rng, count).copied().collect()
+        ids.sample(&mut self.rng, count).copied().collect()
     }
 
     /// Heals all links and servers, and waits until clients are served.

@@ -182,7 +182,7 @@ impl Prefix {
                 None => (action, detail),
             };
             steps.push(Step::new(action, &name(&write.key), detail));
-            self.writes.extend(Some(write).filter(|_| action.writes()));
+            self.writes.extend(action.writes().then_some(write));
         }
         // What shrinks goes first, because the other puts may need its share of a prefix's limit. Deletes do only if they must.
         self.writes

@@ -125,7 +125,7 @@ impl<'a> Unit<'a> {
         let is_due = version.is_none() || raise.is_some();
         let writes = (0..sets.div_ceil(at_once).max(is_due.into())).map(move |number| {
             let done = number * at_once;
-            let first = version.or(Some(0).filter(|_| number > 0));
+            let first = version.or((number > 0).then_some(0));
             Self::Write(Write {
                 restore,
                 version: first.map(|first| first.wrapping_add(i32::try_from(done).unwrap_or(0))),

@@ -241,6 +241,10 @@ fn not_safe(settings: &TlsPortSettings) -> Unsafe {
 
 /// Returns the rustls crypto provider, restricted to the configured cipher suites.
 fn provider(settings: &TlsPortSettings) -> Result<CryptoProvider, TlsError> {
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange, but builds for every target without CMake"
+    )]
     let mut provider = ring::default_provider();
     // Java's names for TLS 1.3 suites start with `TLS_` instead of `TLS13_`.
     let name = |suite: &SupportedCipherSuite| {

@@ -21,7 +21,7 @@ pub(crate) fn check(config: &Config) -> Result<(), StartError> {
     ServerTls::load(config, &[])?;
     HttpTls::load(config)?;
     let further = options.listeners.iter().chain(&options.metrics_listeners);
-    let plain = Some(config.client_address).filter(|_| !config.tls.secure_clients_only);
+    let plain = (!config.tls.secure_clients_only).then_some(config.client_address);
     let zookeeper = plain.into_iter().chain(config.tls.secure_client_address);
     let zookeeper = zookeeper.filter(|_| config.zookeeper_port_enabled);
     let mut taken = Vec::new();

@@ -262,7 +262,7 @@ fn take_above(room: &AtomicI64, bytes: u64, kept: i64) -> bool {
         room.checked_sub_unsigned(bytes)
             .filter(|left| *left >= kept)
     };
-    room.fetch_update(Relaxed, Relaxed, less).is_ok()
+    room.try_update(Relaxed, Relaxed, less).is_ok()
 }
 
 #[cfg(test)]

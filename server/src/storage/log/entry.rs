@@ -256,7 +256,9 @@ fn choose_mask(bytes: &[u8], place: Place) -> u64 {
     // The first sector holds the magic number, the last one the end mark.
     let between = bytes.get(SECTOR..bytes.len() - SECTOR).unwrap_or_default();
     while !between
-        .chunks_exact(SECTOR)
+        .as_chunks::<SECTOR>()
+        .0
+        .iter()
         .all(|sector| has_two_bits(sector, mask))
     {
         mask = next_word(&mut state);
@@ -558,7 +560,7 @@ mod tests {
             };
             buffer.push_entry(&entry);
             let bytes = finish(&mut buffer);
-            for sector in bytes.chunks_exact(SECTOR) {
+            for sector in bytes.as_chunks::<SECTOR>().0 {
                 let ones: u32 = sector.iter().map(|byte| byte.count_ones()).sum();
                 assert!(ones >= 2);
             }

@@ -104,8 +104,8 @@ impl Oracle {
         entries: &[LogEntry],
     ) -> Result<usize, String> {
         let mut reasons = Vec::new();
-        for number in window.first..=window.last {
-            match self.moments[number].check(found, entries) {
+        for (number, moment) in (window.first..).zip(&self.moments[window.first..=window.last]) {
+            match moment.check(found, entries) {
                 Ok(()) => return Ok(number),
                 Err(reason) => reasons.push(format!("{number}: {reason}")),
             }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use quorate_server::storage::StorageError;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::crash_disk::{CrashDisk, Cut};
 use crate::oracle::{Oracle, Window};

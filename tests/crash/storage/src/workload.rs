@@ -22,7 +22,7 @@ use quorate_server::storage::log::{Completion, EntryId, Log, LogEntry, SavedVote
 use quorate_server::storage::snapshots::{SnapshotInfo, SnapshotStore};
 use quorate_state::{Action, Command, Connection, Origin, Rules, State, Write};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
 use crate::crash_disk::{Image, place};

@@ -21,7 +21,7 @@ use quorate_tests::client::{
     set_acl, set_data, set_record, sync,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::neighbour::Neighbour;
 use super::spoil::{XID, frame};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_tests::client::{Connection, connect_frame, create, exists, hello, request_frame};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::neighbour::Neighbour;
 use super::spoil::frame;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use quorate_fuzz_targets::{ALL, Target, foreign_files, pack, unpack};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The number of mutated inputs per target, chosen so that the test takes a few seconds.
 const CHANGED: u32 = 5_000;

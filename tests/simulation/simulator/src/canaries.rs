@@ -331,7 +331,6 @@ fn masking_guard(canary: Canary) -> Option<&'static str> {
     found.map(|(_, guard)| *guard)
 }
 
-#[expect(clippy::print_stdout, reason = "what was asked for")]
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     if !HAS_SITES {
         eprintln!("no mistake can be planted in this build: `just sim canaries` makes one");
@@ -413,7 +412,6 @@ enum Outcome {
 }
 
 /// Runs each search for a mutation, all of which must succeed.
-#[expect(clippy::print_stdout, reason = "the command's result")]
 fn try_mutation(canary: Canary) -> Outcome {
     let mut outcome = Outcome::Caught;
     for (_, weather) in PLANTED.iter().filter(|(it, _)| *it == canary) {

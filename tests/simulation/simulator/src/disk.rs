@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use quorate_server::storage::file::{Disk, File, Room};
 use quorate_server::storage::memory::MemoryDisk;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::program::{DATA_DIR, LOG_DIR};

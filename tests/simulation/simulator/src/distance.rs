@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_checker::history::{Data, Outcome, Request};
 use quorate_workload::{Connected, Manners, Raw, Recorder};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

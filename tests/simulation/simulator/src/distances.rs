@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use quorate_sim::distance::measure;
 
-#[expect(clippy::print_stdout, reason = "what was asked for")]
 pub(crate) fn run() -> ExitCode {
     println!(
         "| servers | round trip ms | at the leader ms: p50, p90 | at a follower ms: p50, p90 |"

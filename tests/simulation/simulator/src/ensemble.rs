@@ -11,7 +11,7 @@ use quorate_server::config::FullConfig;
 use quorate_server::raft::Role;
 use quorate_state::State;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::clock::SimClock;

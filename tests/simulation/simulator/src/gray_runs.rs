@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use quorate_sim::gray::{self, Plan};
 use quorate_sim::sweep::Sweep;
 
-#[expect(clippy::print_stdout, reason = "the command's result")]
 pub(crate) fn run(arguments: &Sweep) -> ExitCode {
     let play = |seed| gray::run_plan(Plan::draw(seed));
     let swept = arguments.sweep("gray", play, |writes: &mut usize, verdict| {

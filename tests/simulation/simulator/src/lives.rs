@@ -69,7 +69,6 @@ struct Sum {
     etcd: Counts,
 }
 
-#[expect(clippy::print_stdout, reason = "what was asked for")]
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     if let Some(seed) = arguments.seed {
         return tell(&arguments.live(seed));
@@ -140,7 +139,6 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
 }
 
 /// Prints one run, act by act.
-#[expect(clippy::print_stdout, reason = "what was asked for")]
 fn tell(verdict: &Verdict<Seen>) -> ExitCode {
     for line in &verdict.seen.story {
         println!("{line}");

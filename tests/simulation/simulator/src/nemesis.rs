@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_checker::history::Fault;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedMutRandom, IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use crate::ensemble::{Ensemble, node};

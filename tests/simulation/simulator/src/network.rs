@@ -23,7 +23,7 @@ use quorate_server::system::network::{
     Listener, Network, SimulatedListener, SimulatedSocket, SimulatedStream, Stream,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::io::ReadBuf;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};

@@ -3,7 +3,7 @@
 
 use quorate_checker::history::Fault;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::network::Weather;
 

@@ -14,7 +14,7 @@ use quorate_server::system::random::Randomness;
 use quorate_server::system::tasks::Host;
 use quorate_server::{Server, StartError};
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
 
 use crate::clock::SimClock;

@@ -20,7 +20,6 @@ pub(crate) struct Arguments {
     times: u32,
 }
 
-#[expect(clippy::print_stdout, reason = "what was asked for")]
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     let play = || run::run(arguments.seed, arguments.trace);
     for _ in 1..arguments.times {

@@ -30,7 +30,6 @@ struct Sum {
     etcd: Counts,
 }
 
-#[expect(clippy::print_stdout, reason = "what was asked for")]
 pub(crate) fn run(arguments: &Sweep) -> ExitCode {
     let play = |seed| run::run(seed, false);
     let swept = arguments.sweep("run", play, |sum: &mut Sum, verdict| {

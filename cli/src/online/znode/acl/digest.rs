@@ -19,7 +19,7 @@ pub(super) fn run(cli: &Cli, given: &Digest) -> Result<(), Failure> {
         Some(credentials) if credentials != "-" => credentials.clone().into_bytes(),
         _ => {
             let mut input = standard_input(cli)?;
-            for end in [b'\n', b'\r'] {
+            for end in *b"\n\r" {
                 input.pop_if(|last| *last == end);
             }
             input

@@ -28,6 +28,10 @@ impl Ends {
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
         let refused = Unsafe::Refused { setting: "none" };
         let trust = Arc::new(Trust::new([certificate.clone()], refused));
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange, but builds for every target without CMake"
+        )]
         let provider = Arc::new(ring::default_provider());
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()

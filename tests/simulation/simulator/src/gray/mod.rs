@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate_workload::Raw;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use self::bounds::Bounds;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::acts::{PATIENCE, RECOVERY};
 use super::founding::{Founding, Needs};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::{Request as Wire, request};
 use quorate_workload::{Dice, Manners, Raw, Recorder, Servers};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::acts::{MEMBERS_MAX, PATIENCE, RECOVERY, SETTLED};

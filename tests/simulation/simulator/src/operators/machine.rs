@@ -22,7 +22,7 @@ use quorate_server::storage::file::Disk;
 use quorate_server::storage::log::LogOptions;
 use quorate_server::storage::{DataDir, StorageError};
 use quorate_server::system::clock::Clock;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 

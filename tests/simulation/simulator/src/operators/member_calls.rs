@@ -6,7 +6,7 @@ use quorate_etcd::client::{Client, Status};
 use quorate_etcd::wire::{
     MemberAddRequest, MemberAddResponse, MemberId, MemberListRequest, MemberListResponse,
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::{Instant, timeout};
 
 use super::acts::{PATIENCE, SETTLED};

@@ -39,7 +39,7 @@ use std::time::Duration;
 
 use quorate_server::Server;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 pub use self::acts::Act;
 pub use self::beginnings::Beginning;

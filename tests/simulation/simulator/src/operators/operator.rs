@@ -14,7 +14,7 @@ use quorate_server::system::network::Network;
 use quorate_workload::{Dice, Recorder, Servers};
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use quorate_etcd_files::Snapshot;
 use quorate_protocol::jute;
 use quorate_state::{State, kv};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 

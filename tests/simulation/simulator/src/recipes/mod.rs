@@ -28,7 +28,7 @@ use quorate_client::{Client, OnExpiry, Reason};
 use quorate_recipes::{Counter, KeptNode, PersistentNode, Queue};
 use quorate_workload::Recorder;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

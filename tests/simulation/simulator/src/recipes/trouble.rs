@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_client::environment::Process;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio_util::sync::CancellationToken;
 

@@ -10,7 +10,7 @@ use quorate_recipes::{
     Counter, Election, Error, FencingToken, Lease, Mutex, Queue, ReadWriteLock, Semaphore,
     StopReason,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -80,8 +80,10 @@ fn from_hex(hex: &str) -> Option<Bytes> {
     }
     Some(
         digits
-            .chunks_exact(2)
-            .map(|pair| pair[0] << 4 | pair[1])
+            .as_chunks()
+            .0
+            .iter()
+            .map(|[high, low]| high << 4 | low)
             .collect(),
     )
 }
