@@ -91,15 +91,14 @@ func connect(t testing.TB, servers []server) *kubernetes.Client {
 	return client
 }
 
-// NewTestConfig has the one setting that the tests of the storage change.
-func NewTestConfig(testing.TB) *embed.Config {
-	return &embed.Config{WatchProgressNotifyInterval: 10 * time.Minute}
-}
+// T is the type by which the tests of the storage pass themselves.
+type T = testing.TB
 
-// RunEtcd is what those tests call.
-func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
-	if config == nil {
-		config = NewTestConfig(t)
+// RunEtcd is what those tests call. Of the settings that they change, only the progress interval matters.
+func RunEtcd(t T, changes ...func(*embed.Config)) *kubernetes.Client {
+	config := &embed.Config{WatchProgressNotifyInterval: 10 * time.Minute}
+	for _, change := range changes {
+		change(config)
 	}
 	interval := fmt.Sprintf("etcd.progressIntervalMs=%d\n", config.WatchProgressNotifyInterval.Milliseconds())
 	client := connect(t, start(t, 1, interval))
