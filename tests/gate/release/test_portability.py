@@ -6,11 +6,8 @@ import pytest
 from builds import TARGET
 from commands import ROOT
 
-# No package registry has every target's standard library in the pinned version, so it is built from source.
-BUILD_STD = {
-    "RUSTC_BOOTSTRAP": "1",
-    "__CARGO_TESTS_ONLY_SRC_ROOT": str(TARGET / "rust-src/lib/rustlib/src/rust/library"),
-}
+# The targets' standard libraries are built from source, so that one component serves all of them.
+BUILD_STD = {"RUSTC_BOOTSTRAP": "1"}
 LIBRARIES = "--package quorate-client --package quorate-recipes --all-features"
 # Emulating unoptimized code takes longer than optimizing it.
 ARM = "--locked --profile checked -Zbuild-std --target aarch64-unknown-linux-gnu --target-dir target/platforms"
@@ -21,6 +18,7 @@ ARM_TESTS = f"cargo test {ARM} --lib {' '.join(f'--package=quorate-{it}' for it 
 @pytest.mark.background
 def test_platforms(run):
     """Type-checks and lints. Nothing is linked or run."""
+    run("rustup component add rust-src")
     server = "--package quorate-cli --package quorate-testing -- -D warnings"
     # For Windows, this lint reports initializers that are already `const`.
     windows = f"{LIBRARIES} -- -D warnings -A clippy::missing_const_for_thread_local"
@@ -43,6 +41,7 @@ def test_benchmark_clients(run):
 
 
 def build_for_arm(run):
+    run("rustup component add rust-src")
     run.environment |= BUILD_STD | {
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": "aarch64-linux-gnu-gcc",
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER": "qemu-aarch64 -L /usr/aarch64-linux-gnu",
