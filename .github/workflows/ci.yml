@@ -33,7 +33,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # Tests mount disks and create network namespaces. The init process reaps the orphans of killed commands.
       options: --privileged --init
     steps:
@@ -46,9 +46,20 @@ jobs:
         with:
           go-version: stable
           cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - name: Install Python
+        run: |
+          micromamba create --yes --quiet --prefix /opt/python --channel conda-forge python=3.15
+          echo /opt/python/bin >>"$GITHUB_PATH"
       # The image lacks rustfmt and clippy.
       - run: rustup toolchain install
       # Compiled dependencies and cargo's tools.
@@ -79,6 +90,9 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - run: rustup toolchain install
       - run: .ci/suite readme
       - run: .ci/suite end-to-end
@@ -97,9 +111,8 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
-      # The minimum version that these crates state.
-      - run: rustup toolchain install 1.88.0 --profile minimal
-      - run: cargo +1.88.0 build --locked --package quorate-client --package quorate-recipes --all-features
+      - run: rustup toolchain install
+      - run: cargo build --locked --package quorate-client --package quorate-recipes --all-features
 
   advisories:
     runs-on: ubuntu-24.04

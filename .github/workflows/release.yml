@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 360
     container:
       # Its C library decides where the Debian package and the archive run.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # packaging/try-image creates namespaces and mounts.
       options: --privileged --init
     steps:
@@ -33,16 +33,27 @@ jobs:
         with:
           go-version: stable
           cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - name: Install Python
+        run: |
+          micromamba create --yes --quiet --prefix /opt/python --channel conda-forge python=3.15
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup toolchain install
       - name: Check that the tag names the version
         run: |
           package=$(cargo pkgid --package quorate-cli)
           test "v${package##*@}" = "$GITHUB_REF_NAME"
-      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev iproute2 strace python3-venv maven default-jdk-headless
+      - run: apt-get update && apt-get install -y --no-install-recommends dpkg-dev iproute2 strace
       # The libraries and the chart suit every processor, so only the job that checks them builds them.
       - run: packaging/release deb archive image wheel maven
       - if: runner.arch == 'X64'
