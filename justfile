@@ -96,7 +96,7 @@ linearizability *arguments:
 fuzz target seconds="60":
     mkdir -p tests/fuzz/corpus/{{target}} tests/fuzz/seeds/{{target}}
     cargo run -p quorate-fuzz-targets --bin campaign -- --unpack {{target}}
-    cargo +nightly fuzz run --fuzz-dir tests/fuzz {{target}} tests/fuzz/corpus/{{target}} tests/fuzz/seeds/{{target}} -- -max_total_time={{seconds}} -timeout=10
+    RUSTC_BOOTSTRAP=1 cargo fuzz run --fuzz-dir tests/fuzz {{target}} tests/fuzz/corpus/{{target}} tests/fuzz/seeds/{{target}} -- -max_total_time={{seconds}} -timeout=10
 
 # Fuzz all targets, or the named ones, for ten minutes; --minutes N changes the budget
 fuzz-all *arguments:
