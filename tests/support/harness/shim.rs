@@ -23,7 +23,8 @@ pub(crate) fn compile(source: &str, flags: &[&str], to: &Path) -> io::Result<()>
         .join("support/harness")
         .join(source);
     let mut cc = inheriting("cc");
-    cc.args(["-std=gnu23", "-O1"]);
+    // C23, under the name that the compilers of the hosted workflows also accept.
+    cc.args(["-std=gnu2x", "-O1"]);
     succeed(cc.arg(source).args(flags).arg("-o").arg(to))
         .map(drop)
         .map_err(|error| {
