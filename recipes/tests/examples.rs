@@ -19,7 +19,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Runs an example to its end: whether it has succeeded, and what it has said.
 fn run(example: &str, arguments: &[&str]) -> (bool, String) {
     let test = std::env::current_exe().unwrap();
-    let built = test.parent().unwrap().parent().unwrap().join("examples");
+    // The test is in <target>/<profile>/build/<package>/<hash>/out.
+    let built = test.ancestors().nth(5).unwrap().join("examples");
     let program = built.join(example);
     assert!(
         program.exists(),

@@ -168,7 +168,7 @@ def test_install(run, commit, tmp_path):
     shutil.rmtree(builds.TARGET / "package", ignore_errors=True)
     builds.crates(run)
     # Cargo would take the crates of an earlier commit for current, from either source.
-    for fingerprint in builds.TARGET.glob("install/debug/.fingerprint/quorate-*"):
+    for fingerprint in builds.TARGET.glob("install/debug/build/quorate-*"):
         shutil.rmtree(fingerprint)
     # A package has no profiles. With those of the workspace, both installations share their compiled dependencies.
     settings = [MANIFEST[MANIFEST.index("\n[profile.") :], "[patch.crates-io]"]

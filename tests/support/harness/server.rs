@@ -79,9 +79,9 @@ pub fn quorate_binary() -> io::Result<PathBuf> {
     if let Some(path) = std::env::var_os("QUORATE_BIN") {
         return Ok(path.into());
     }
-    // The test is in <target>/<profile>/deps.
+    // The test is in <target>/<profile>/build/<package>/<hash>/out.
     let test = std::env::current_exe()?;
-    let profile = test.ancestors().nth(2).unwrap_or(Path::new("."));
+    let profile = test.ancestors().nth(5).unwrap_or(Path::new("."));
     let binary = profile.join("quorate");
     if !binary.exists() {
         let what = format!(
