@@ -120,5 +120,5 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
-      - run: cargo install --locked --debug cargo-deny@0.20.2
+      - run: cargo install --locked --debug cargo-deny@0.22.3
       - run: cargo deny --locked check advisories
