@@ -69,8 +69,9 @@ impl AdminHandle {
     ) -> Result<(), String> {
         let command = commands::find(name).ok_or("unknown admin command")?;
         let request = Request::builder().uri(format!("/?{query}"));
+        // As bytes, because a string would have to be ASCII, and a password need not be.
         let request = request
-            .header(header::AUTHORIZATION, authorization)
+            .header(header::AUTHORIZATION, authorization.as_bytes())
             .body(());
         let (request, ()) = request.map_err(|error| error.to_string())?.into_parts();
         match run::run(&self.0, peer, command, &request).await {
