@@ -108,6 +108,11 @@ impl Apache {
             .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx512m"])
             // Keep the container reaper from deleting znodes during a test.
             .arg("-Dznode.container.checkIntervalMs=3600000")
+            // Only Debian's own JDK looks here, where Debian's Snappy has its native library.
+            .arg(format!(
+                "-Djava.library.path=/usr/lib/{}-linux-gnu/jni",
+                std::env::consts::ARCH
+            ))
             .args(["-cp", &self.version.class_path])
             .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
             .arg("zoo.cfg")
