@@ -995,7 +995,7 @@ def stranger_takes_an_address(lab: Lab, prepare: Callable[[EtcdMember], EtcdMemb
     stranger.borrows_from = dead
     stranger.start()
     lab.until(f"{stranger} serves", lambda: stranger.put("staging"))
-    lab.until("the leader has met it", lambda: any("but this is server 1" in it.process.output() for it in majority))
+    lab.until("the leader has met it", lambda: any("it is server 1 of" in it.process.output() for it in majority))
     for member in majority:
         lab.serve(majority)
         member.kill()
