@@ -28,8 +28,8 @@ use_fixed_settings() {
         PYTHONOPTIMIZE CARGO_TARGET_DIR; do
         [[ $name == QUORATE_MAINTAINER ]] || unset "$name"
     done
-    # These builds are used once: no incremental state, and the system's SQLite.
-    export CARGO_INCREMENTAL=0 LIBSQLITE3_SYS_USE_PKG_CONFIG=1
+    # These builds are used once, so they need no incremental state.
+    export CARGO_INCREMENTAL=0
 }
 
 # run_side_by_side PYTEST_ARGUMENT...: runs the suites that only compute at the lowest priority, beside those that wait for servers.
