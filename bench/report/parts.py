@@ -13,9 +13,8 @@ from tests.support.product import ROOT, USER_ENVIRONMENT
 
 # Go and Maven need the user's caches, but no server may take its settings from the user's shell.
 ENVIRONMENT = {key: it for key, it in USER_ENVIRONMENT.items() if not key.startswith(("QUORATE_", "ETCD", "ZOO"))}
-OVERLAP_TRIALS = 100
+COMMAND_TRIALS, LIBRARY_TRIALS = 100, 10
 LANGUAGES = ["python", "go", "java"]
-SERVER_FAULTS = ["killed-leader", "frozen-leader"]
 
 
 @dataclass(frozen=True)
@@ -80,20 +79,17 @@ def add(samples: Path, system: str, figure: str, value: int) -> None:
         print(json.dumps({"system": system, "figure": figure, "value": value}), file=file)
 
 
-def overlaps(setup: Setup, samples: Path) -> str:
-    flags = [f"--quorate={setup.quorate}", f"--trials={OVERLAP_TRIALS}"]
-    report = run(sys.executable, "bench/locks/trial.py", *flags, "--fault=cut off")
-    for tool, count in re.findall(r"^(\w+) [Ll]ock +(\d+)$", report, re.MULTILINE):
+def overlaps(trials: int, arguments: list[str], setup: Setup, samples: Path) -> str:
+    flags = [f"--quorate={setup.quorate}", f"--trials={trials}", "--fault=cut off"]
+    report = run(sys.executable, "bench/locks/trial.py", *flags, *arguments)
+    for tool, count in re.findall(r"^(\w+ \w+) +(\d+)$", report, re.MULTILINE):
         add(samples, tool, "overlaps", int(count))
     return report
 
 
 def holders(setup: Setup, samples: Path) -> str:
-    variables = setup.sdk_variables()
-    report = run(sys.executable, "sdk/conformance/availability.py", "--plain", *SERVER_FAULTS, *LANGUAGES, **variables)
-    # The first cell is the holder on the leader, which is the server that fails.
-    for lock, outcome in re.findall(r"^\| \w+, (current|plain) \| ([^|]+) \|", report, re.MULTILINE):
-        add(samples, lock, "stopped", int(outcome != "kept"))
+    report = run(sys.executable, "bench/locks/failover.py", **setup.sdk_variables())
+    samples.write_text(report)
     return report
 
 
@@ -114,7 +110,9 @@ PARTS: dict[str, Callable[[Setup, Path], str]] = {
     # Another ensemble's startup would show in a pause of milliseconds.
     "kill": partial(faults, ["leader-killed", "--jobs=1"]),
     "faults": partial(faults, SLOW_FAULTS),
-    "overlaps": overlaps,
+    "overlaps": partial(overlaps, COMMAND_TRIALS, []),
+    "overrun-commands": partial(overlaps, COMMAND_TRIALS, ["--ignore-stop"]),
+    "overrun-libraries": partial(overlaps, LIBRARY_TRIALS, [f"--library={it}" for it in LANGUAGES]),
     "holders": holders,
     "libraries": libraries,
     "recipes": partial(features, "orders,permits,queue,partitioner"),

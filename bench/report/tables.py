@@ -4,7 +4,7 @@ import re
 import statistics
 
 from bench.report.features import features
-from bench.report.parts import OVERLAP_TRIALS
+from bench.report.parts import COMMAND_TRIALS, LANGUAGES, LIBRARY_TRIALS
 from bench.report.samples import Samples, number, spread, table
 
 Run = dict[str, Samples]
@@ -67,11 +67,19 @@ or a linearizable range; ZooKeeper's leader does not confirm its quorum for it."
 ZONES_NOTE = """\
 Latencies are medians, for clients of a follower unless stated otherwise. An up-to-date read needs at least one round
 trip; ZooKeeper's leader does not confirm its quorum for it."""
-LOCK_METHODS = """\
+LOCK_METHODS = f"""\
+Locks and sessions have their default settings, except for one option of the free lock. Sessions therefore last 10 s,
+or 40 s with Curator's own client. go-zookeeper has no default, and is given 10 s.
+
 - **Two holders:** a command runs under `quorate lock` or under kazoo's lock, and the holder's network is then cut.
+  The work holds a `flock`, and a trial counts if the next holder's work finds it taken.
+- **Ignored stop signal:** the command ignores SIGTERM, so `quorate lock` must kill it. A library must end its own
+  process instead. Python, Go and Java have {LIBRARY_TRIALS} trials each, beside the plain locks of kazoo,
+  go-zookeeper and Curator, which send no stop signal.
 - **Stopped holders:** the leader is killed once and frozen once, while a Python, a Go and a Java client of that
-  server hold a lock with 10 s sessions. The plain locks of kazoo, go-zookeeper and Curator use the same servers.
-- **A free lock** is the row from [three zones](#three-zones): Quorate's `Mutex` against Curator on ZooKeeper."""
+  server hold a lock. The plain locks use the same servers, and count as stopped if they lose their znode.
+- **A free lock** is the row from [three zones](#three-zones): Quorate's `Mutex` against Curator on ZooKeeper. Each
+  lock has a new path, and Curator's are deleted when idle, so the `Mutex` has `delete_when_idle` to do the same."""
 
 
 def both_apis(run: Run, part: str, rows: dict[str, str]) -> str:
@@ -94,13 +102,24 @@ def failures(run: Run) -> str:
 
 
 def locks(run: Run) -> str:
-    overlaps = [f"{run['overlaps'].cell(it, 'overlaps')} of {OVERLAP_TRIALS}" for it in ["quorate", "kazoo"]]
-    stopped = [run["holders"].of(it, "stopped") for it in ["current", "plain"]]
+    def overlaps(part: str, tools: list[str], trials: int) -> str:
+        counts = [count for it in tools for count in run[part].of(it, "overlaps")]
+        return f"{sum(counts)} of {len(counts) * trials}"
+
+    obeyed, ignored = (
+        [overlaps(part, [it], COMMAND_TRIALS) for it in ["quorate lock", "kazoo lock"]]
+        for part in ["overlaps", "overrun-commands"]
+    )
+    kinds = ["library", "plain"]
+    in_process = [overlaps("overrun-libraries", [f"{it} {kind}" for it in LANGUAGES], LIBRARY_TRIALS) for kind in kinds]
+    stopped = [run["holders"].of(it, "stopped") for it in kinds]
     free = [run["zones-zookeeper"].cell(it, FREE_LOCK) for it in ["Quorate", "ZooKeeper"]]
     return table(
         ["Measurement", "Quorate's lock", "Plain lock"],
         [
-            ["Trials with two holders at work, after the first is partitioned", *overlaps],
+            ["Trials with two holders at work, after the first is partitioned", *obeyed],
+            ["Such trials with a command that ignores the stop signal", *ignored],
+            ["Such trials with Python, Go or Java code that ignores the stop signal", *in_process],
             ["Holders stopped by the failure of their server", *(f"{sum(it)} of {len(it)}" for it in stopped)],
             ["Time to take a free lock, across zones (ms)", *free],
         ],

@@ -1,10 +1,11 @@
 import json
 import math
+from pathlib import Path
 
 import pytest
 
 from bench.report.samples import Samples, number, spread
-from bench.report.tables import fill
+from bench.report.tables import FREE_LOCK, fill, locks
 
 
 @pytest.mark.parametrize(
@@ -27,6 +28,30 @@ def test_samples_keep_their_order_and_a_missing_figure_is_an_error(tmp_path):
     assert Samples(file).of("etcd", "ms") == [2, math.inf, 1]
     with pytest.raises(LookupError):
         Samples(file).of("Quorate", "ms")
+
+
+def test_the_lock_table_adds_up_the_languages_and_keeps_the_locks_apart(tmp_path: Path) -> None:
+    def part(figure: str, *values: tuple[str, int]) -> Samples:
+        file = tmp_path / "part.jsonl"
+        file.write_text("\n".join(json.dumps({"system": it, "figure": figure, "value": n}) for it, n in values))
+        return Samples(file)
+
+    libraries = [("python library", 0), ("go library", 1), ("java library", 2)]
+    plain = [("python plain", 10), ("go plain", 9), ("java plain", 8)]
+    run = {
+        "overlaps": part("overlaps", ("quorate lock", 0), ("kazoo Lock", 100)),
+        "overrun-commands": part("overlaps", ("quorate lock", 1), ("kazoo Lock", 99)),
+        "overrun-libraries": part("overlaps", *libraries, *plain),
+        "holders": part("stopped", ("library", 0), ("library", 1), ("plain", 0), ("plain", 0)),
+        "zones-zookeeper": part(FREE_LOCK, ("Quorate", 5), ("ZooKeeper", 20)),
+    }
+    assert [it.strip("| ").split(" | ")[1:] for it in locks(run).splitlines()[2:]] == [
+        ["0 of 100", "100 of 100"],
+        ["1 of 100", "99 of 100"],
+        ["3 of 30", "27 of 30"],
+        ["1 of 2", "0 of 2"],
+        ["5", "20"],
+    ]
 
 
 def test_only_the_measured_blocks_of_a_page_change():
