@@ -13,6 +13,7 @@ the stop signal. Run `sdk/check drivers` first; `.ci/suite conformance` also bui
 """
 
 import argparse
+import contextlib
 import itertools
 import os
 import re
@@ -113,15 +114,22 @@ def wait_for_port(port):
     sys.exit(f"nothing listens at {port}")
 
 
+def is_serving(port: int) -> bool:
+    with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as server:
+        server.sendall(b"srvr")
+        return "Mode: " in server.makefile().read()
+    return False
+
+
 def events(record: str, name: str) -> int:
     return len(re.findall(rf"^{name}\b", Path(record).read_text(), re.MULTILINE))
 
 
-def wait_until(condition, record, limit=90):
+def wait_until(condition, expected, log, limit=90):
     until = time.monotonic() + limit
     while not condition():
         if time.monotonic() > until:
-            sys.exit(f"a contender should have queued or begun:\n{Path(f'{record}.log').read_text()}")
+            sys.exit(f"{expected}:\n{Path(log).read_text()}")
         time.sleep(0.02)
 
 
@@ -159,11 +167,11 @@ def one_fault(tool, proxy_port, proxy, fault, numbers, folder, started):
         record, path = f"{folder}/{number}", f"/trial-{number}"
         Path(f"{record}.held").touch()
         holder = start(record, path, proxy_port)
-        wait_until(lambda: events(record, "start"), record)
+        wait_until(lambda: events(record, "start"), "a holder should have begun", f"{record}.log")
         held = tool.znodes and tool.znodes(path)
         start(record, path, tool.port)
         # A waiter that queued late would hide an overlap.
-        wait_until(lambda: not tool.znodes or tool.znodes(path) > held, record)
+        wait_until(lambda: not tool.znodes or tool.znodes(path) > held, "a waiter should have queued", f"{record}.log")
         return record, holder
 
     with ThreadPoolExecutor(os.process_cpu_count()) as pool:
@@ -179,7 +187,7 @@ def one_fault(tool, proxy_port, proxy, fault, numbers, folder, started):
     if fault == "cut off":
         proxy.send_signal(signal.SIGSTOP)
     for record, _ in holders:
-        wait_until(lambda record=record: events(record, "start") == 2, record)
+        wait_until(lambda record=record: events(record, "start") == 2, "a waiter should have begun", f"{record}.log")
     for _, process in holders:
         if fault == "stopped":
             process.send_signal(signal.SIGCONT)
@@ -250,7 +258,7 @@ def main():
             )
         print(f"{'':14}{''.join(f'{it:>12}' for it in faults)}   of {options.trials} each with two at once")
         try:
-            wait_for_port(port)
+            wait_until(lambda: is_serving(port), "the server should have started", log.name)
             observer.start()
             for name, tool in tools.items():
                 wait_for_port(tool.port)
