@@ -192,7 +192,7 @@ pub(crate) async fn run(cli: &Cli, given: &Undo) -> Result<Exit, Failure> {
     {
         say(&format!(
             "warning: {} of the znodes to create, such as {}, changed between this moment and their deletion; the plan \
-             restores their earlier data and ACL",
+             restores their earlier data",
             outdated.len(),
             escaped(first)
         ));

@@ -169,10 +169,10 @@ impl Tree {
         applied
     }
 
-    /// The missing znodes that the plan restores without the changes between the moment and their deletion.
+    /// The missing znodes that the plan restores without the data that was set between the moment and their deletion.
     pub(super) fn outdated(&self) -> Vec<&str> {
         let missing = self.plan.restores.iter().filter(|it| it.live.is_none());
-        let changed = missing.filter(|it| it.old.was_changed);
+        let changed = missing.filter(|it| it.old.has_later_data);
         changed.map(|it| &*it.old.path).collect()
     }
 
@@ -250,7 +250,8 @@ fn olds(client: &Client, past: &Excerpt, ancestors: &[&str], top: &str) -> Vec<O
             acl: Arc::clone(acls.entry(znode.acl).or_insert_with(entries)),
             kind: znode.kind,
             numbers: then.max(highest),
-            was_changed: highest.version > then.version || highest.acl_version > then.acl_version,
+            has_later_data: highest.version > then.version,
+            has_later_acl: highest.acl_version > then.acl_version,
             retyped: sequel.retyped.get(absolute).copied(),
             is_outer: false,
         }

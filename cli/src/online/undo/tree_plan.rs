@@ -24,6 +24,7 @@ const HIDDEN: &str = "an ACL hides it, so it cannot be compared: authenticate wi
 const MASKED: &str = "its ACL cannot be compared without the admin permission: run the command as the superuser, with --auth";
 const IN_USE: &str = "its data has changed, but it has ephemeral children, as a held lock does";
 const RETYPED: &str = "it was created again as another type (persistent, container or TTL): delete it and run the command again";
+const LATER_ACL: &str = "missing, and its ACL was changed before it was deleted; --overwrite restores it with the earlier ACL";
 const NO_PARENT: &str = "its parent cannot be restored";
 /// A change of an ACL cannot be part of a transaction, so it takes about as long as this many other steps.
 const STEPS_PER_ACL_VERSION: u64 = 100;
@@ -39,8 +40,9 @@ pub(super) struct Old {
     pub(super) kind: ZnodeKind,
     /// The highest that it had then or since, and above the versions that it had with other content.
     pub(super) numbers: Numbers,
-    /// Its data or its ACL was changed after the moment.
-    pub(super) was_changed: bool,
+    /// Whether its data, and whether its ACL, was set after the moment.
+    pub(super) has_later_data: bool,
+    pub(super) has_later_acl: bool,
     /// The `czxid` of a znode of another type that has taken its place.
     pub(super) retyped: Option<i64>,
     /// True for the existing parent of a restored sequential znode. Only its counter is restored.
@@ -331,6 +333,10 @@ impl<'a> Comparison<'a> {
                         "missing, and {}",
                         denied("create permission on its parent")
                     ))
+                }
+                // The earlier ACL may admit clients that were shut out on purpose.
+                (None, _) if old.has_later_acl && !self.terms.overwrite => {
+                    Err(LATER_ACL.to_owned())
                 }
                 (None, _) => self.missing(old, is_inheriting),
             };

@@ -76,7 +76,7 @@ fn a_client_without_credentials_fills_read_only_parents() {
 }
 
 #[test]
-fn undo_names_a_znode_whose_acl_changed_before_its_delete() {
+fn undo_restores_an_earlier_acl_of_a_deleted_znode_only_with_overwrite() {
     let scene = Scene::start("");
     for line in ["create -p /app/secret x", "create /app/tmp", "rm /app/tmp"] {
         scene.out(line, 0);
@@ -84,12 +84,12 @@ fn undo_names_a_znode_whose_acl_changed_before_its_delete() {
     let moment = scene.deleted_at("/app/tmp", "$/zoo.cfg");
     scene.out("acl set /app/secret ip:127.0.0.1:cdrwa --yes", 0);
     scene.out("rm -r -y /app", 0);
-    let plan = scene.run(&format!(
-        "undo /app --from $/zoo.cfg --before {moment} --dry-run"
-    ));
-    let messages = String::from_utf8(plan.stderr).unwrap();
-    let mut warnings = messages.lines().filter(|it| it.contains("warning"));
-    assert!(warnings.any(|it| it.contains("/app/secret")), "{messages}");
+    let undo = format!("undo /app --from $/zoo.cfg --before {moment} -y");
+    scene.out(&undo, 7);
+    scene.out("get /app/tmp", 0);
+    scene.out("get /app/secret", 6);
+    scene.out(&format!("{undo} --overwrite"), 0);
+    assert_eq!(scene.out("acl get /app/secret", 0), "world:anyone:cdrwa\n");
 }
 
 #[test]

@@ -7,8 +7,7 @@ use quorate_protocol::extension::Changed;
 
 /// Deletes below a deeper znode keep their own rows, which bounds the work for one path.
 const DEPTH_MAX: usize = 64;
-/// Deletes that are further apart are not one recursive delete. The row's command takes back whatever happened between them,
-/// including changes of ACLs, which the history lacks.
+/// Deletes that are further apart are not one recursive delete. The row's command takes back whatever happened between them.
 const PAUSE_MAX_MS: i64 = 5_000;
 /// A delete that seems to begin this few zxids after the history does may have begun earlier.
 const EDGE_ZXIDS: i64 = 1000;
