@@ -112,13 +112,13 @@ pub const AIMS: &[Aim] = &[
     ),
     at_least(
         "fuzz-client-*",
-        1.0,
-        "Minimum executions per fuzz target, client port",
+        100_000.0,
+        "Minimum executions past the header per fuzz target, client port",
     ),
     at_least(
         "fuzz-*",
-        1.0,
-        "Minimum executions per fuzz target, other inputs",
+        100_000.0,
+        "Minimum executions past the header per fuzz target, other inputs",
     ),
 ];
 

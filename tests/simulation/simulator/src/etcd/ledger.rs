@@ -354,6 +354,8 @@ fn contents(store: &kv::Store) -> Contents {
         revision: store.revision(),
         compacted: store.compacted(),
         keys: pairs.map(|it| (it.key.clone(), it)).collect(),
-        leases: leases.map(|(id, lease)| (*id, lease.ttl_s)).collect(),
+        leases: leases
+            .map(|(id, lease)| (*id, if lease.is_retired() { 0 } else { lease.ttl_s }))
+            .collect(),
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct Contents {
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) keys: Keys,
-    /// With their times to live.
+    /// With the time to live that a keep-alive reports, which is 0 for a lease from before a restore or a recovery.
     pub(super) leases: BTreeMap<i64, i64>,
 }
 
