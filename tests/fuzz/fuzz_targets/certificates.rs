@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::certificates::certificates(input));
+use quorate_fuzz_targets::{certificates, count};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(certificates::certificates(input)));

@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::client::client_session(input));
+use quorate_fuzz_targets::{client, count};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(client::client_session(input)));

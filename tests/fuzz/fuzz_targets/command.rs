@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::state::command(input));
+use quorate_fuzz_targets::{count, state};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(state::command(input)));

@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::authentication::credentials(input));
+use quorate_fuzz_targets::{authentication, count};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(authentication::credentials(input)));

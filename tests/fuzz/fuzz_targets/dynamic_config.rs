@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::config::dynamic_config(input));
+use quorate_fuzz_targets::{config, count};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(config::dynamic_config(input)));

@@ -1,5 +1,7 @@
-//! See `quorate_fuzz_targets::etcd_request`.
+//! See `quorate_fuzz_targets::etcd::etcd_request`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::etcd_request(input));
+use quorate_fuzz_targets::{count, etcd};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(etcd::etcd_request(input)));

@@ -2,6 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    quorate_fuzz_targets::foreign_files::etcd_wal(input);
-});
+use quorate_fuzz_targets::{count, foreign_files};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(foreign_files::etcd_wal(input).is_some()));

@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::client_port::handshake(input));
+use quorate_fuzz_targets::{client_port, count};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(client_port::handshake(input)));

@@ -1,5 +1,7 @@
-//! See `quorate_fuzz_targets::kerberos_login`.
+//! See `quorate_fuzz_targets::kerberos::kerberos_login`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::kerberos_login(input));
+use quorate_fuzz_targets::{count, kerberos};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(kerberos::kerberos_login(input)));

@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::disk::log_records(input));
+use quorate_fuzz_targets::{count, disk};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(disk::log_records(input)));

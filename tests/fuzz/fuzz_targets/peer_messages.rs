@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::peers::peer_messages(input));
+use quorate_fuzz_targets::{count, peers};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(peers::peer_messages(input)));

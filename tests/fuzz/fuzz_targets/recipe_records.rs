@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::recipes::recipe_records(input));
+use quorate_fuzz_targets::{count, recipes};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(recipes::recipe_records(input)));

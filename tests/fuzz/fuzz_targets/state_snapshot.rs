@@ -2,4 +2,6 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_fuzz_targets::state::state_snapshot(input));
+use quorate_fuzz_targets::{count, state};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(state::state_snapshot(input)));

@@ -2,6 +2,8 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    quorate_fuzz_targets::foreign_files::zookeeper_snapshot(input);
-});
+use quorate_fuzz_targets::{count, foreign_files};
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| count(
+    foreign_files::zookeeper_snapshot(input).is_some()
+));

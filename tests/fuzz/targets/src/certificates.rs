@@ -1,12 +1,17 @@
-//! Certificates that others show, and those that come with them.
+//! Certificates that others show, revocation lists and key stores.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use quorate_certificates::der::{Reader, element, tag};
+use quorate_certificates::internal::RevocationList;
 use quorate_certificates::{Certificate, Purpose, Trust, Unsafe, subject_of};
+use quorate_server::config::{FullConfig, TlsPortSettings};
+use quorate_server::security::tls::Credentials;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
+
+use crate::memory_file::MemoryFile;
 
 /// The beginning of 2030.
 const NOW: Duration = Duration::from_secs(1_893_456_000);
@@ -25,7 +30,7 @@ fn key(seed: u8) -> Ed25519KeyPair {
 /// beyond the signatures.
 ///
 /// Whoever is believed by strict rules is so by others, and nobody is whom another key has signed.
-pub fn certificates(input: &[u8]) {
+pub fn certificates(input: &[u8]) -> bool {
     read(input);
     let mut rest = Reader::new(input);
     let contents: Vec<&[u8]> = std::iter::from_fn(|| rest.element().ok())
@@ -33,7 +38,7 @@ pub fn certificates(input: &[u8]) {
         .filter(|content| read(&with_signature(content, &[0; 64])))
         .collect();
     let (&[shown, ref others @ ..], Some(trusted)) = (&*contents, contents.last()) else {
-        return;
+        return false;
     };
     let others: Vec<_> = others.iter().map(|it| signed(it, &OWN)).collect();
     let trusted = signed(trusted, &OWN);
@@ -50,6 +55,36 @@ pub fn certificates(input: &[u8]) {
         assert_eq!(check(Unsafe::Believed, &OWN), Ok(()));
         assert!(check(Unsafe::Believed, &STRANGER).is_err());
     }
+    true
+}
+
+/// A revocation list in DER. Its signature is not checked.
+pub fn revocation_list(input: &[u8]) -> bool {
+    let Ok(list) = RevocationList::parse(input) else {
+        return false;
+    };
+    list.issuer();
+    assert!(list.replaces(&list, &[]));
+    true
+}
+
+/// A key store in PEM, PKCS12 or JKS format. The password is empty, so the digest of a JKS file is not checked.
+pub fn key_store(input: &[u8]) -> bool {
+    static SETTINGS: LazyLock<TlsPortSettings> = LazyLock::new(|| {
+        let file = MemoryFile::new(
+            b"dataDir=/dev/null\nsecureClientPort=2281\nssl.keyStore.location=/dev/null\nssl.clientAuth=none\n",
+        );
+        let (full, _) = FullConfig::load(Some(&file.path), &[]).expect("the settings are valid");
+        full.config.tls.client.expect("there is a TLS port")
+    });
+    let (file, mut settings) = (MemoryFile::new(input), SETTINGS.clone());
+    settings.key_store.path.clone_from(&file.path);
+    if let Err(error) = Credentials::load_at(&settings, Vec::new()) {
+        drop(error.to_string());
+    }
+    input.starts_with(b"-----BEGIN ")
+        || input.starts_with(&[0xfe, 0xed, 0xfe, 0xed])
+        || Reader::new(input).enter(tag::SEQUENCE).is_ok()
 }
 
 /// Whether it is a certificate. Its names are read, too, which may be damaged: hosts are the same in capitals.

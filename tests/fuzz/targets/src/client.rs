@@ -14,16 +14,18 @@ const STEPS_MAX: usize = 64;
 
 /// A session under a server that may say anything: every caller is told something once, zxids never go
 /// back, no lease outlives its session, and all room is given back.
-pub fn client_session(input: &[u8]) {
+pub fn client_session(input: &[u8]) -> bool {
     let mut input = Cursor::new(input);
-    let mut bench = Bench::new();
+    let (mut bench, mut had_session) = (Bench::new(), false);
     for _ in 0..STEPS_MAX {
         if input.is_empty() {
             break;
         }
         step(&mut bench, &mut input);
+        had_session |= bench.connect_request().session_id.is_some();
     }
     bench.finish();
+    had_session
 }
 
 fn step(bench: &mut Bench, input: &mut Cursor<'_>) {

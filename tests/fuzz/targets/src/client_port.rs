@@ -21,9 +21,9 @@ const FRAME_BYTES_MAX: usize = 4096;
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// A stream of frames, in chunks.
-pub fn frame_stream(input: &[u8]) {
+pub fn frame_stream(input: &[u8]) -> bool {
     let Some((chunks, stream)) = Chunks::of(input) else {
-        return;
+        return false;
     };
     let codec = FrameCodec::new(FRAME_BYTES_MAX);
     let mut expected = stream;
@@ -44,7 +44,7 @@ pub fn frame_stream(input: &[u8]) {
                         .map(|length| i32::from_be_bytes(*length));
                     let length = length.expect("a length was refused") as i64;
                     assert!(!(0..=FRAME_BYTES_MAX as i64).contains(&length));
-                    return;
+                    return expected.len() < stream.len();
                 }
             }
         }
@@ -52,6 +52,7 @@ pub fn frame_stream(input: &[u8]) {
     }
     assert_eq!(plain_frame(expected), None, "a frame was held back");
     assert_eq!(buffer, expected, "nothing is lost");
+    expected.len() < stream.len()
 }
 
 /// The frame at the front of `stream`, and what follows it: the same again, in the plainest way.
@@ -63,8 +64,8 @@ fn plain_frame(stream: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// The first frame in each direction.
-pub fn handshake(body: &[u8]) {
-    let mut again = BytesMut::new();
+pub fn handshake(body: &[u8]) -> bool {
+    let (mut again, mut is_decoded) = (BytesMut::new(), false);
     if let Ok(request) = ConnectRequest::decode(body) {
         request
             .encode(&mut again)
@@ -72,6 +73,7 @@ pub fn handshake(body: &[u8]) {
         assert!(again.len() <= body.len());
         assert_eq!(ConnectRequest::decode(&again).as_ref(), Ok(&request));
         again.clear();
+        is_decoded = true;
     }
     if let Ok(response) = ConnectResponse::decode(body) {
         response
@@ -79,29 +81,25 @@ pub fn handshake(body: &[u8]) {
             .expect("what was decoded encodes");
         assert!(again.len() <= body.len());
         assert_eq!(ConnectResponse::decode(&again).as_ref(), Ok(&response));
+        is_decoded = true;
     }
+    is_decoded
 }
 
 /// Any request: the first byte picks the operation, the rest is the body.
-pub fn jute_request(input: &[u8]) {
-    if let Some((op, body)) = operation(input) {
-        check_request(op, body);
-    }
+pub fn jute_request(input: &[u8]) -> bool {
+    operation(input).is_some_and(|(op, body)| check_request(op, body))
 }
 
 /// Any response: the first byte picks the operation, the rest is the body.
-pub fn response(input: &[u8]) {
-    if let Some((op, body)) = operation(input) {
-        check_response(op, body);
-    }
+pub fn response(input: &[u8]) -> bool {
+    operation(input).is_some_and(|(op, body)| check_response(op, body))
 }
 
 /// A list of operations, or of results.
-pub fn multi(body: &[u8]) {
-    for op in [OpCode::Multi, OpCode::MultiRead] {
-        check_request(op, body);
-        check_response(op, body);
-    }
+pub fn multi(body: &[u8]) -> bool {
+    let check = |op| check_request(op, body) | check_response(op, body);
+    check(OpCode::Multi) | check(OpCode::MultiRead)
 }
 
 fn operation(input: &[u8]) -> Option<(OpCode, &[u8])> {
@@ -110,9 +108,9 @@ fn operation(input: &[u8]) -> Option<(OpCode, &[u8])> {
     Some((OpCode::every().nth(place)?, body))
 }
 
-fn check_request(op: OpCode, body: &[u8]) {
+fn check_request(op: OpCode, body: &[u8]) -> bool {
     let Ok(request) = Request::decode(op, body) else {
-        return;
+        return false;
     };
     assert_eq!(request.op(), op);
     let mut again = BytesMut::new();
@@ -122,28 +120,31 @@ fn check_request(op: OpCode, body: &[u8]) {
     // Bytes that are no text become characters of three bytes.
     assert!(again.len() <= 3 * body.len());
     assert_eq!(Request::decode(op, &again).as_ref(), Ok(&request));
+    true
 }
 
-fn check_response(op: OpCode, body: &[u8]) {
+fn check_response(op: OpCode, body: &[u8]) -> bool {
     let Ok(response) = Response::decode(op, body) else {
-        return;
+        return false;
     };
     let mut again = BytesMut::new();
     response
         .encode(&mut again)
         .expect("what was decoded encodes");
     assert_eq!(Response::decode(op, &again).as_ref(), Ok(&response));
+    true
 }
 
 /// All that a connection takes off its socket, in chunks: a four-letter word, or a handshake and
 /// requests.
-pub fn four_letter(input: &[u8]) {
+pub fn four_letter(input: &[u8]) -> bool {
     let Some((chunks, stream)) = Chunks::of(input) else {
-        return;
+        return false;
     };
     let split = converse(chunks);
     let whole = converse(std::iter::once(stream));
     assert_eq!(split, whole, "how bytes were split changes nothing");
+    whole.word.is_some() || whole.is_greeted
 }
 
 /// The outcome of a connection: a word, or how many requests there were, and whether it ended.

@@ -1,48 +1,29 @@
 //! Text that administrators and operators' programs write: files, lines of members, connection strings.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{Seek, Write};
-use std::os::fd::AsRawFd;
-use std::path::PathBuf;
-use std::sync::{LazyLock, Mutex};
 
 use quorate_client::ConnectString;
-use quorate_server::config::{FullConfig, Member, Override};
+use quorate_server::config::{ConfigError, FullConfig, Member, Override};
 use quorate_server::membership::plan::{ReconfigRequest, plan};
 use quorate_server::raft::types::Membership;
-use rustix::fs::{MemfdFlags, memfd_create};
 
-/// Files without a name, in memory: they leave nothing behind.
-static FILES: LazyLock<Mutex<[File; 2]>> = LazyLock::new(|| {
-    let file = || File::from(memfd_create("cfg", MemfdFlags::CLOEXEC).expect("there is memory"));
-    Mutex::new([file(), file()])
-});
-
-fn fill(file: &mut File, contents: &[u8]) -> PathBuf {
-    file.set_len(0).expect("it can be emptied");
-    file.rewind().expect("it can be written from its start");
-    file.write_all(contents).expect("it can be written");
-    PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
-}
+use crate::memory_file::MemoryFile;
 
 /// `zoo.cfg`, and after the first NUL the `dynamicConfigFile` it points to.
 ///
 /// An override ensures that no `myid` is found. No host name is resolved.
-pub fn zoo_cfg(input: &[u8]) {
+pub fn zoo_cfg(input: &[u8]) -> bool {
     quorate_server::config::lookup::disable_name_lookups();
-    let mut files = FILES.lock().unwrap_or_else(|held| held.into_inner());
-    let [main, dynamic] = &mut *files;
     let (text, dynamic_text) = match input.iter().position(|byte| *byte == 0) {
         Some(nul) => (&input[..nul], Some(&input[nul + 1..])),
         None => (input, None),
     };
     let mut contents = text.to_vec();
-    if let Some(text) = dynamic_text {
-        let path = fill(dynamic, text);
+    let dynamic = dynamic_text.map(MemoryFile::new);
+    if let Some(MemoryFile { path, .. }) = &dynamic {
         contents.extend_from_slice(format!("\ndynamicConfigFile={}\n", path.display()).as_bytes());
     }
-    let path = fill(main, &contents);
+    let main = MemoryFile::new(&contents);
     let setting = |key: &'static str, value: &str| Override {
         key,
         value: value.to_owned(),
@@ -52,7 +33,7 @@ pub fn zoo_cfg(input: &[u8]) {
         setting("dataDir", "/dev/null"),
         setting("clientPortAddress", "127.0.0.1"),
     ];
-    match FullConfig::load(Some(&path), &overrides) {
+    match FullConfig::load(Some(&main.path), &overrides) {
         Ok((FullConfig { config, .. }, warnings)) => {
             assert!(config.session_timeout_min_ms <= config.session_timeout_max_ms);
             assert!(config.request_bytes_outstanding_max >= u64::from(config.frame_bytes_max));
@@ -60,8 +41,13 @@ pub fn zoo_cfg(input: &[u8]) {
             for warning in warnings {
                 assert!(!warning.to_string().contains('\n'), "one line each");
             }
+            true
         }
-        Err(error) => assert!(!error.to_string().contains('\n'), "one line"),
+        Err(error) => {
+            assert!(!error.to_string().contains('\n'), "one line");
+            // The file was split into settings.
+            text.contains(&b'=') && !matches!(error, ConfigError::Malformed { .. })
+        }
     }
 }
 
@@ -69,11 +55,12 @@ pub fn zoo_cfg(input: &[u8]) {
 /// again makes no difference, and every line it keeps can be read again.
 ///
 /// Parts are separated by NUL: the members there are to be; then those who join; then who leaves.
-pub fn dynamic_config(input: &[u8]) {
+pub fn dynamic_config(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
-        return;
+        return false;
     };
-    if let Ok(member) = Member::parse(1, text) {
+    let member = Member::parse(1, text);
+    if let Ok(member) = &member {
         assert!(!member.addresses.is_empty());
         let written = member.to_string();
         let read = plan(
@@ -83,7 +70,7 @@ pub fn dynamic_config(input: &[u8]) {
         );
         let read = read.expect("what the ensemble's text says can be sent back");
         let line = &read.members[&1].line;
-        assert_eq!(Member::parse(1, line).as_ref(), Ok(&member), "{written}");
+        assert_eq!(Member::parse(1, line).as_ref(), Ok(member), "{written}");
     }
     let mut parts = text.split('\0');
     let nobody = Membership::default();
@@ -92,7 +79,7 @@ pub fn dynamic_config(input: &[u8]) {
         &BTreeMap::new(),
         &members_request(parts.next().unwrap_or_default()),
     ) else {
-        return;
+        return member.is_ok();
     };
     assert!(first.voters.iter().all(|id| first.members.contains_key(id)));
     let lines: String = first
@@ -105,7 +92,7 @@ pub fn dynamic_config(input: &[u8]) {
 
     // The engine knows no membership without voters.
     let Ok(now) = Membership::new(vec![first.voters.clone()], first.members.clone()) else {
-        return;
+        return true;
     };
     let request = ReconfigRequest {
         joining: parts.next().map(ToOwned::to_owned),
@@ -119,6 +106,7 @@ pub fn dynamic_config(input: &[u8]) {
             Member::parse(id, &node.line).expect("what is kept can be read");
         }
     }
+    true
 }
 
 fn members_request(text: &str) -> ReconfigRequest {
@@ -130,9 +118,9 @@ fn members_request(text: &str) -> ReconfigRequest {
 }
 
 /// A connection string: what it says is what it says when it is written again.
-pub fn connect_string(input: &[u8]) {
+pub fn connect_string(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
-        return;
+        return false;
     };
     match text.parse::<ConnectString>() {
         Ok(parsed) => {
@@ -142,7 +130,11 @@ pub fn connect_string(input: &[u8]) {
             for host in parsed.hosts() {
                 assert!(host.port() > 0 && !host.name().is_empty());
             }
+            true
         }
-        Err(error) => drop(error.to_string()),
+        Err(error) => {
+            drop(error.to_string());
+            false
+        }
     }
 }

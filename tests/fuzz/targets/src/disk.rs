@@ -46,9 +46,9 @@ pub fn segment_path(sequence: u64) -> PathBuf {
 ///
 /// The first byte says whether the rest is the whole file, or what follows a valid header: few inputs
 /// would get past its checksum.
-pub fn log_segment(input: &[u8]) {
+pub fn log_segment(input: &[u8]) -> bool {
     let Some((first, rest)) = input.split_first() else {
-        return;
+        return false;
     };
     let file = if first & 1 == 0 {
         // Free space follows.
@@ -60,7 +60,9 @@ pub fn log_segment(input: &[u8]) {
     } else {
         rest.to_vec()
     };
-    open_twice(&BTreeMap::from([(segment_path(1), file)]));
+    let has_batch = file.get(SECTOR..).is_some_and(|it| it.starts_with(b"QrBa"));
+    let opens = open_twice(&BTreeMap::from([(segment_path(1), file)]));
+    has_batch && (first & 1 == 0 || opens)
 }
 
 /// A segment's first sector; the layout is that of format version 1 in `storage/log/segment.rs`.
@@ -79,13 +81,14 @@ fn segment_header(sequence: u64, length: u64) -> [u8; SECTOR] {
 
 /// Opens the log in these segments and reads all of it. A log that opens must say the same when it
 /// is opened again: opening repairs, and what is repaired needs no repair.
-fn open_twice(segments: &BTreeMap<PathBuf, Vec<u8>>) {
+fn open_twice(segments: &BTreeMap<PathBuf, Vec<u8>>) -> bool {
     let disk = MemoryDisk::from_image(segments);
     let Ok(first) = open(&disk) else {
-        return;
+        return false;
     };
     let again = open(&MemoryDisk::from_image(&disk.image()));
     assert_eq!(again.expect("what was opened opens again"), first);
+    true
 }
 
 fn open(disk: &MemoryDisk) -> Result<(LogState, Vec<EntryId>, Vec<LogEntry>), StorageError> {
@@ -109,7 +112,7 @@ fn open(disk: &MemoryDisk) -> Result<(LogState, Vec<EntryId>, Vec<LogEntry>), St
 
 /// Segments whose checksums all hold, with records that a sane server may never write. The layout is
 /// that of format version 1 in `storage/log/entry.rs`.
-pub fn log_records(input: &[u8]) {
+pub fn log_records(input: &[u8]) -> bool {
     let mut input = Cursor::new(input);
     let mut segments = vec![Vec::new()];
     let mut sequence = number(&mut input);
@@ -150,7 +153,7 @@ pub fn log_records(input: &[u8]) {
         file.resize(length, 0);
         (segment_path(number), file)
     });
-    open_twice(&BTreeMap::from_iter(files));
+    open_twice(&BTreeMap::from_iter(files))
 }
 
 /// Mostly small, so that records refer to each other; also the largest.
@@ -215,11 +218,11 @@ fn seal(records: &[u8], count: u32, flags: u32, place: (u64, u64, u32)) -> (Vec<
 
 /// A snapshot file, found or received. The first byte says which of its checksums are set right
 /// first.
-pub fn snapshot_file(input: &[u8]) {
+pub fn snapshot_file(input: &[u8]) -> bool {
     /// Blocks may say that they are larger than any input could be.
     const CONTENTS_MAX: usize = 4 << 20;
     let Some((first, rest)) = input.split_first() else {
-        return;
+        return false;
     };
     let mut file = rest.to_vec();
     mend(&mut file, *first);
@@ -238,7 +241,7 @@ pub fn snapshot_file(input: &[u8]) {
 
     let Ok(found) = found else {
         assert!(!received, "what cannot be opened must not be received");
-        return;
+        return false;
     };
     // What peers and the engine make of it; both may refuse.
     let _ = rmp_serde::from_slice::<StoredMembership>(&found.info().membership);
@@ -257,6 +260,7 @@ pub fn snapshot_file(input: &[u8]) {
     if whole {
         let _ = State::load(&mut contents.as_slice());
     }
+    true
 }
 
 /// The first byte's lowest bit asks for the header's checksum to be set right, the next one for all

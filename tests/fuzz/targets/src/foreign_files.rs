@@ -1,24 +1,30 @@
 //! The files of etcd and ZooKeeper, which a migration reads.
 //!
 //! A fuzzer cannot guess checksums, so each target computes them. The parts of an input are each preceded by their length
-//! in two bytes, little-endian. Each target returns true if the files were accepted.
+//! in two bytes, little-endian. Each target returns whether the files were accepted, or `None` if their header or first
+//! record was rejected.
 
 use std::fs;
 use std::io::Read as _;
 use std::path::Path;
+use std::sync::LazyLock;
 
-use quorate_etcd_files::{Snapshot, StoppedMember, load_snapshot};
+use quorate_etcd_files::{Error, Snapshot, StoppedMember, load_snapshot};
 use quorate_state::State;
 use quorate_state::kv::{Builder, Pair, Secret};
-use quorate_zookeeper_files::{Folders, SUBFOLDER, export, load, summarize};
+use quorate_zookeeper_files::{Folders, LoadError, SUBFOLDER, export, load, summarize};
 use tempfile::TempDir;
+
+use crate::memory_file::MemoryFile;
 
 /// The page size of the generated bbolt files.
 const PAGE_BYTES: usize = 4096;
 /// The checksummed fields of a bbolt meta page. The checksum follows them.
 const META_FIELDS: std::ops::Range<usize> = 16..72;
-/// Limits the size of a generated bbolt file.
-const PAGES_MAX: usize = 32;
+/// The size of a generated bbolt file.
+const PAGES: usize = 32;
+/// The size of the header of ZooKeeper's logs and snapshots.
+const ZOOKEEPER_HEADER_BYTES: u64 = 16;
 
 /// Flaws in a znode's own `Stat`. As in ZooKeeper, a file with a valid checksum loads with whatever values it has there.
 const STAT_FLAWS: [&str; 4] = [
@@ -38,8 +44,11 @@ fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// In memory if possible: on a disk, creating and syncing the files takes most of the time.
 fn directory() -> TempDir {
-    tempfile::tempdir().expect("a temporary directory can be created")
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .expect("a temporary directory can be created")
 }
 
 fn write(path: &Path, contents: &[u8]) {
@@ -48,9 +57,9 @@ fn write(path: &Path, contents: &[u8]) {
 }
 
 /// A bbolt file. Each part is the start of one page.
-pub fn etcd_database(input: &[u8]) -> bool {
+pub fn etcd_database(input: &[u8]) -> Option<bool> {
     let mut file = Vec::new();
-    for (number, part) in parts(input).take(PAGES_MAX).enumerate() {
+    for (number, part) in parts(input).take(PAGES).enumerate() {
         let mut page = part.to_vec();
         page.resize(PAGE_BYTES, 0);
         if number < 2 {
@@ -59,12 +68,11 @@ pub fn etcd_database(input: &[u8]) -> bool {
         }
         file.extend(page);
     }
-    let dir = directory();
-    let path = dir.path().join("db");
-    write(&path, &file);
-    load_snapshot(&path)
-        .inspect(|state| check_etcd_round_trip(state, dir.path()))
-        .is_ok()
+    let stored = MemoryFile::new(&file);
+    // A file with fewer pages than its meta page says would be rejected unread.
+    let extended = stored.file.set_len((PAGES * PAGE_BYTES) as u64);
+    extended.expect("there is memory");
+    check_etcd(load_snapshot(&stored.path), &["meta page", "is truncated"])
 }
 
 fn fnv1a(bytes: &[u8]) -> u64 {
@@ -75,7 +83,10 @@ fn fnv1a(bytes: &[u8]) -> u64 {
 
 /// A member with an empty database and one WAL file. Each part is one record: its type in one byte, then its data. A part
 /// of type 0 is written as it is, without a frame.
-pub fn etcd_wal(input: &[u8]) -> bool {
+pub fn etcd_wal(input: &[u8]) -> Option<bool> {
+    static EMPTY: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        etcd_snapshot(&Builder::new(Secret::drawn(|bytes| bytes.fill(1))).finish())
+    });
     let (mut file, mut crc) = (Vec::new(), 0);
     for (kind, data) in parts(input).filter_map(<[u8]>::split_first) {
         if *kind == 0 {
@@ -107,16 +118,13 @@ pub fn etcd_wal(input: &[u8]) -> bool {
     let dir = directory();
     let name = "member/wal/0000000000000000-0000000000000000.wal";
     write(&dir.path().join(name), &file);
-    let empty = Builder::new(Secret::drawn(|bytes| bytes.fill(1))).finish();
-    write(&dir.path().join("member/snap/db"), &etcd_snapshot(&empty));
-    let Ok(member) = StoppedMember::open(dir.path()) else {
-        return false;
-    };
-    assert!(member.committed_entry().1 <= member.last_entry().1);
-    member
-        .load()
-        .inspect(|state| check_etcd_round_trip(state, dir.path()))
-        .is_ok()
+    write(&dir.path().join("member/snap/db"), &EMPTY);
+    let loaded = StoppedMember::open(dir.path()).and_then(|member| {
+        assert!(member.committed_entry().1 <= member.last_entry().1);
+        member.load()
+    });
+    // The header is the first two records.
+    check_etcd(loaded, &["no header", "at byte 0 ", "at byte 16 "])
 }
 
 fn etcd_snapshot(state: &State) -> Vec<u8> {
@@ -127,20 +135,28 @@ fn etcd_snapshot(state: &State) -> Vec<u8> {
     file
 }
 
-/// A store that was accepted can be saved as an etcd snapshot, which has the same history.
-fn check_etcd_round_trip(state: &State, dir: &Path) {
+/// A store that was accepted can be saved as an etcd snapshot, which has the same history. `of_header` identifies the errors
+/// in a file's header.
+fn check_etcd(loaded: Result<State, Error>, of_header: &[&str]) -> Option<bool> {
+    let state = match loaded {
+        Ok(state) => state,
+        Err(Error::Damaged { why, .. }) if of_header.iter().any(|it| why.contains(it)) => {
+            return None;
+        }
+        Err(_) => return Some(false),
+    };
     let contents = |state: &State| -> (i64, Vec<Pair>) {
         let view = state.kv().expect("the store is open").view();
         (view.revision(), view.versions().collect())
     };
-    let path = dir.join("saved.db");
-    write(&path, &etcd_snapshot(state));
-    let again = load_snapshot(&path).expect("a saved snapshot loads");
-    assert_eq!(contents(&again), contents(state));
+    let saved = MemoryFile::new(&etcd_snapshot(&state));
+    let again = load_snapshot(&saved.path).expect("a saved snapshot loads");
+    assert_eq!(contents(&again), contents(&state));
+    Some(true)
 }
 
 /// A transaction log without a snapshot. Each part is one transaction. After an empty part, parts are written without a frame.
-pub fn zookeeper_log(input: &[u8]) -> bool {
+pub fn zookeeper_log(input: &[u8]) -> Option<bool> {
     let mut file = b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0".to_vec();
     let mut parts = parts(input);
     for part in parts.by_ref().take_while(|part| !part.is_empty()) {
@@ -155,7 +171,7 @@ pub fn zookeeper_log(input: &[u8]) -> bool {
 }
 
 /// A snapshot. The first byte selects the compression. If there is none, each part is followed by a seal.
-pub fn zookeeper_snapshot(input: &[u8]) -> bool {
+pub fn zookeeper_snapshot(input: &[u8]) -> Option<bool> {
     match input.split_first() {
         Some((1, file)) => check_zookeeper_file("snapshot.ff.gz", file),
         Some((2, file)) => check_zookeeper_file("snapshot.ff.snappy", file),
@@ -169,12 +185,12 @@ pub fn zookeeper_snapshot(input: &[u8]) -> bool {
             }
             check_zookeeper_file("snapshot.ff", &file)
         }
-        None => false,
+        None => None,
     }
 }
 
 /// A tree that was accepted has a consistent structure, and an export of it loads with as many znodes.
-fn check_zookeeper_file(name: &str, contents: &[u8]) -> bool {
+fn check_zookeeper_file(name: &str, contents: &[u8]) -> Option<bool> {
     let folders = |dir: &Path| Folders {
         data: dir.to_owned(),
         logs: dir.to_owned(),
@@ -182,8 +198,14 @@ fn check_zookeeper_file(name: &str, contents: &[u8]) -> bool {
     let dir = directory();
     write(&dir.path().join(SUBFOLDER).join(name), contents);
     let summary = summarize(&folders(dir.path()));
-    let Ok(Some(restored)) = load(&folders(dir.path()), &|_, _| {}) else {
-        return false;
+    let restored = match load(&folders(dir.path()), &|_, _| {}) {
+        Ok(restored) => restored?,
+        Err(
+            LoadError::Damaged { offset, .. }
+            | LoadError::DamagedWithin { offset, .. }
+            | LoadError::Unknown { offset, .. },
+        ) => return (offset > ZOOKEEPER_HEADER_BYTES).then_some(false),
+        Err(_) => return Some(false),
     };
     let mut flaws = restored.state.audit(usize::MAX);
     flaws.retain(|flaw| !STAT_FLAWS.iter().any(|it| flaw.what.contains(it)));
@@ -196,5 +218,5 @@ fn check_zookeeper_file(name: &str, contents: &[u8]) -> bool {
         let again = load(&folders(&exported), &|_, _| {}).expect("an export loads");
         assert_eq!(again.map(|again| again.znodes), Some(restored.znodes));
     }
-    true
+    (restored.transactions > 0 || restored.summary.snapshot.is_some()).then_some(true)
 }

@@ -2,7 +2,7 @@
 //!
 //! One function for each thing that reads; it panics if what is promised of that thing does not hold.
 //! The fuzzer's binaries in the folder above call them, and so does the test in `tests`, which needs
-//! no fuzzer. Nothing here keeps anything from one input to the next.
+//! no fuzzer. No target's result depends on earlier inputs.
 
 pub mod authentication;
 pub mod certificates;
@@ -12,21 +12,27 @@ pub mod client_port;
 pub mod config;
 mod cursor;
 pub mod disk;
+pub mod etcd;
 pub mod foreign_files;
+pub mod kerberos;
+mod memory_file;
 pub mod peers;
 pub mod recipes;
 pub mod state;
 
-pub use quorate_etcd::fuzzing::request as etcd_request;
-pub use quorate_kerberos::fuzzing::login as kerberos_login;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Precedes the running total of [`count`] in a fuzzer's log.
+pub const COUNTED: &str = "counted: ";
 
 /// One target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
     /// Of the binary, and of the folder with its seeds.
     pub name: &'static str,
-    /// Panics if what is promised does not hold.
-    pub check: fn(&[u8]),
+    /// Panics if what is promised does not hold. Returns true if the input counts as coverage: it was decoded, or at least
+    /// got past the format's header.
+    pub check: fn(&[u8]) -> bool,
     /// Whether any client of the client port can reach it without authenticating.
     pub is_open_to_all: bool,
     /// Inputs beyond this length cost time and say nothing new.
@@ -38,7 +44,7 @@ const OPEN_TO_ALL: bool = true;
 const INSIDE: bool = false;
 
 /// All targets, those that matter most first.
-pub const ALL: [Target; 27] = [
+pub const ALL: [Target; 32] = [
     target("frame_stream", client_port::frame_stream, OPEN_TO_ALL, 128),
     target("handshake", client_port::handshake, OPEN_TO_ALL, 96),
     target("jute_request", client_port::jute_request, OPEN_TO_ALL, 192),
@@ -46,8 +52,18 @@ pub const ALL: [Target; 27] = [
     target("multi", client_port::multi, OPEN_TO_ALL, 256),
     target("four_letter", client_port::four_letter, OPEN_TO_ALL, 128),
     target("certificates", certificates::certificates, INSIDE, 1024),
-    target("kerberos_login", kerberos_login, INSIDE, 512),
-    target("etcd_request", etcd_request, INSIDE, 512),
+    target(
+        "revocation_list",
+        certificates::revocation_list,
+        INSIDE,
+        512,
+    ),
+    target("key_store", certificates::key_store, INSIDE, 1536),
+    target("kerberos_login", kerberos::kerberos_login, INSIDE, 512),
+    target("kerberos_cache", kerberos::kerberos_cache, INSIDE, 512),
+    target("kerberos_config", kerberos::kerberos_config, INSIDE, 256),
+    target("kerberos_rules", kerberos::kerberos_rules, INSIDE, 96),
+    target("etcd_request", etcd::etcd_request, INSIDE, 512),
     target("response", client_port::response, INSIDE, 192),
     target("client_session", client::client_session, INSIDE, 384),
     target("state_machine", state::state_machine, INSIDE, 512),
@@ -64,25 +80,25 @@ pub const ALL: [Target; 27] = [
     target("zoo_cfg", config::zoo_cfg, INSIDE, 512),
     target(
         "etcd_database",
-        |input| _ = foreign_files::etcd_database(input),
+        |input| foreign_files::etcd_database(input).is_some(),
         INSIDE,
         8192,
     ),
     target(
         "etcd_wal",
-        |input| _ = foreign_files::etcd_wal(input),
+        |input| foreign_files::etcd_wal(input).is_some(),
         INSIDE,
         4096,
     ),
     target(
         "zookeeper_log",
-        |input| _ = foreign_files::zookeeper_log(input),
+        |input| foreign_files::zookeeper_log(input).is_some(),
         INSIDE,
         2048,
     ),
     target(
         "zookeeper_snapshot",
-        |input| _ = foreign_files::zookeeper_snapshot(input),
+        |input| foreign_files::zookeeper_snapshot(input).is_some(),
         INSIDE,
         2048,
     ),
@@ -90,7 +106,7 @@ pub const ALL: [Target; 27] = [
 
 const fn target(
     name: &'static str,
-    check: fn(&[u8]),
+    check: fn(&[u8]) -> bool,
     is_open_to_all: bool,
     input_bytes_max: usize,
 ) -> Target {
@@ -100,6 +116,21 @@ const fn target(
         is_open_to_all,
         input_bytes_max,
     }
+}
+
+/// Adds up the results of a target, and logs every hundredth total for the campaign.
+pub fn count(is_counted: bool) {
+    static TOTAL: AtomicU64 = AtomicU64::new(0);
+    if is_counted {
+        let total = TOTAL.fetch_add(1, Ordering::Relaxed) + 1;
+        if total.is_multiple_of(100) {
+            eprintln!("{COUNTED}{total}");
+        }
+    }
+}
+
+fn is_json_object(bytes: &[u8]) -> bool {
+    bytes.starts_with(b"{") && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok()
 }
 
 /// The inputs in a pack, the form in which those that the fuzzer found worth keeping are checked in:

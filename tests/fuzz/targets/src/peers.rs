@@ -22,27 +22,28 @@ use crate::chunks::Chunks;
 const MAGIC: &[u8] = b"QuPeers\x01";
 
 /// One message: the first byte is the kind of frame it stands in.
-pub fn peer_messages(input: &[u8]) {
+pub fn peer_messages(input: &[u8]) -> bool {
     let Some((kind, body)) = input.split_first() else {
-        return;
+        return false;
     };
-    if let Some(kind) = Kind::of(*kind) {
+    Kind::of(*kind).is_some_and(|kind| {
         check_frame(Frame {
             kind,
             call: 0,
             body: body.into(),
-        });
-    }
+        })
+    })
 }
 
 /// A connection in chunks, as the listener reads it. The frames do not depend on how the bytes are split.
 ///
 /// A fuzzer rarely finds a checksum, so the input is also taken as frames without checksums, which are sent on a lane.
-pub fn peer_stream(input: &[u8]) {
+pub fn peer_stream(input: &[u8]) -> bool {
     let Some((chunks, whole)) = Chunks::of(input) else {
-        return;
+        return false;
     };
-    assert_eq!(read_connection(Arriving(chunks)), read_connection(whole));
+    let read = read_connection(whole);
+    assert_eq!(read_connection(Arriving(chunks)), read);
 
     // The first byte says how the stream is split.
     let (mut lane, mut sent) = (vec![input[0]], Vec::new());
@@ -60,7 +61,9 @@ pub fn peer_stream(input: &[u8]) {
     let (chunks, _) = Chunks::of(&lane).expect("there is a first byte");
     let mut reader = FrameReader::new(Arriving(chunks));
     reader.handshake_done();
+    let has_frame = read.is_some() || !sent.is_empty();
     assert_eq!(read_frames(&mut reader), (sent, true));
+    has_frame
 }
 
 /// The kind, call number and body of each frame, and whether the stream has ended without an error.
@@ -121,7 +124,7 @@ fn now<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-fn check_frame(frame: Frame) {
+fn check_frame(frame: Frame) -> bool {
     match frame.kind {
         Kind::Hello => check::<Hello>(&frame),
         Kind::Welcome => check::<Welcome>(&frame),
@@ -156,24 +159,30 @@ fn encoded<T: Serialize>(message: &T) -> BytesMut {
     frame.split_off(HEAD_BYTES)
 }
 
-fn check<T: DeserializeOwned + Serialize + PartialEq + Debug>(frame: &Frame) {
-    if let Ok(message) = frame.decode::<T>() {
-        let again: T = wire::decode(&encoded(&message)).expect("what was encoded decodes");
-        assert_eq!(again, message);
-    }
+fn check<T: DeserializeOwned + Serialize + PartialEq + Debug>(frame: &Frame) -> bool {
+    let Ok(message) = frame.decode::<T>() else {
+        return false;
+    };
+    let again: T = wire::decode(&encoded(&message)).expect("what was encoded decodes");
+    assert_eq!(again, message);
+    true
 }
 
-fn check_append(body: BytesMut) {
-    if let Ok(append) = Append::decode(body) {
-        let again = Append::decode(encoded(&append)).expect("what was encoded decodes");
-        assert_eq!(again, append);
-    }
+fn check_append(body: BytesMut) -> bool {
+    let Ok(append) = Append::decode(body) else {
+        return false;
+    };
+    let again = Append::decode(encoded(&append)).expect("what was encoded decodes");
+    assert_eq!(again, append);
+    true
 }
 
-fn check_forward(body: BytesMut) {
-    if let Ok(commands) = wire::decode_forward(body) {
-        let commands: Vec<Bytes> = commands.into_iter().map(BytesMut::freeze).collect();
-        let again = wire::decode_forward(encoded(&Forward(&commands)));
-        assert_eq!(again.expect("what was encoded decodes"), commands);
-    }
+fn check_forward(body: BytesMut) -> bool {
+    let Ok(commands) = wire::decode_forward(body) else {
+        return false;
+    };
+    let commands: Vec<Bytes> = commands.into_iter().map(BytesMut::freeze).collect();
+    let again = wire::decode_forward(encoded(&Forward(&commands)));
+    assert_eq!(again.expect("what was encoded decodes"), commands);
+    true
 }

@@ -14,15 +14,16 @@ use quorate_server::clients::dispatch::{Route, route};
 use quorate_server::replica::outbox::LocalRequest;
 use quorate_state::{
     Action, Applied, Change, ChangeKind, Command, Configuration, Connection, Origin, Query, Reader,
-    Rules, SessionEvent, State, WatchKind, WatchTable, WatcherType, Write, rearm,
+    Rules, SessionEvent, SnapshotError, State, WatchKind, WatchTable, WatcherType, Write,
+    last_zxid_of_snapshot, rearm,
 };
 
 use crate::cursor::Cursor;
 
 /// Checks that a log entry that decodes also round-trips.
-pub fn command(stored: &[u8]) {
+pub fn command(stored: &[u8]) -> bool {
     let Ok(command) = Command::decode(stored) else {
-        return;
+        return false;
     };
     let again = command
         .encode(stored.len())
@@ -31,19 +32,34 @@ pub fn command(stored: &[u8]) {
         Command::decode(&again).expect("what was encoded decodes"),
         command
     );
+    true
 }
 
 /// Checks that a snapshot that loads also round-trips and holds a consistent tree.
-pub fn state_snapshot(contents: &[u8]) {
-    let mut reader = contents;
-    let Ok(state) = State::load(&mut reader) else {
-        return;
+pub fn state_snapshot(contents: &[u8]) -> bool {
+    let loaded = match State::load(&mut &*contents) {
+        Err(SnapshotError::Digest { computed, .. }) => with_digest(contents, computed)
+            .map(|it| State::load(&mut &*it).expect("only its digest was wrong")),
+        loaded => loaded.ok(),
+    };
+    let Some(state) = loaded else {
+        return last_zxid_of_snapshot(&mut &*contents).is_ok();
     };
     let again = snapshot_of(&state);
     let loaded = State::load(&mut again.as_slice()).expect("what was written loads");
     assert_eq!(loaded.digest(), state.digest());
     assert_eq!(snapshot_of(&loaded), again, "equal states give equal bytes");
     check_tree(&loaded, false);
+    true
+}
+
+/// Replaces the digest in a snapshot's header, which a fuzzer cannot guess.
+fn with_digest(contents: &[u8], digest: u64) -> Option<Vec<u8>> {
+    type Header = (Zxid, u64, u64, u64, u64, BTreeMap<u64, u64>);
+    let (version, mut rest) = contents.split_at_checked(1)?;
+    let mut header: Header = rmp_serde::from_read(&mut rest).ok()?;
+    header.1 = digest;
+    Some([version, &rmp_serde::to_vec(&header).ok()?, rest].concat())
 }
 
 fn snapshot_of(state: &State) -> Vec<u8> {
@@ -55,7 +71,7 @@ fn snapshot_of(state: &State) -> Vec<u8> {
 
 /// Applies requests from several sessions as a server does. Compares the results with a second
 /// state that is never loaded from a snapshot, and with a naive model of the watches.
-pub fn state_machine(input: &[u8]) {
+pub fn state_machine(input: &[u8]) -> bool {
     let mut input = Cursor::new(input);
     let mut world = World::new();
     for _ in 0..STEPS_MAX {
@@ -66,6 +82,8 @@ pub fn state_machine(input: &[u8]) {
     }
     world.reload();
     check_tree(&world.state, true);
+    // The first command can at most open a session.
+    world.zxid > 1
 }
 
 /// The maximum steps per input. Longer inputs add no coverage.

@@ -78,22 +78,30 @@ fn seeds_pass_every_target() {
 fn the_files_of_real_etcd_and_zookeeper_are_accepted_by_their_targets() {
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
     let seed = |name: &str| fs::read(seeds.join(name)).expect("the seed exists");
-    assert!(foreign_files::etcd_database(&seed(
-        "etcd_database/etcd-3.7"
-    )));
-    assert!(foreign_files::etcd_wal(&seed("etcd_wal/etcd-3.7")));
-    assert!(foreign_files::zookeeper_log(&seed(
-        "zookeeper_log/zookeeper-3.8"
-    )));
+    let accepted = [
+        foreign_files::etcd_database(&seed("etcd_database/etcd-3.7")),
+        foreign_files::etcd_wal(&seed("etcd_wal/etcd-3.7")),
+        foreign_files::zookeeper_log(&seed("zookeeper_log/zookeeper-3.8")),
+    ];
+    assert_eq!(accepted, [Some(true); 3]);
     for name in ["plain", "gzip", "snappy"] {
-        assert!(
+        assert_eq!(
             foreign_files::zookeeper_snapshot(&seed(&format!("zookeeper_snapshot/{name}"))),
+            Some(true),
             "{name}"
         );
     }
 }
 
-/// A short fuzzing campaign, with random instead of coverage-guided mutation.
+#[test]
+fn input_without_a_header_counts_for_no_target() {
+    let counts = |target: &&Target| (target.check)(b"") || (target.check)(&[0xff; 64]);
+    let counting: Vec<&str> = ALL.iter().filter(counts).map(|it| it.name).collect();
+    assert!(counting.is_empty(), "{counting:?}");
+}
+
+/// A short fuzzing campaign, with random instead of coverage-guided mutation. A target that counts none of its inputs has
+/// fallen behind its format.
 #[test]
 fn mutated_inputs_pass_every_target() {
     for target in ALL {
@@ -102,13 +110,17 @@ fn mutated_inputs_pass_every_target() {
         let seeds = seeds_of(&target);
         inputs.extend(seeds.iter().map(|(_, seed)| seed.as_slice()));
         let mut rng = StdRng::seed_from_u64(SEED);
+        let mut counted = 0;
         for number in 0..CHANGED {
             let input = changed(&inputs, target.input_bytes_max, &mut rng);
-            if let Err(panic) = catch_unwind(|| (target.check)(&input)) {
+            let is_counted = catch_unwind(|| (target.check)(&input)).unwrap_or_else(|panic| {
                 println!("{}: number {number}: {input:02x?}", target.name);
-                resume_unwind(panic);
-            }
+                resume_unwind(panic)
+            });
+            counted += u32::from(is_counted);
         }
+        println!("{}: {counted} of {CHANGED} count", target.name);
+        assert!(counted > 0);
     }
 }
 

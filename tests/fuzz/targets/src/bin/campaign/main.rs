@@ -27,6 +27,7 @@ usage: campaign [options] [target...]
   --build             build the fuzzer's binaries first
   --jobs N            run N targets at a time (default: one per core)
   --minutes N         the time budget, not counting the build (default: 10)
+  --minimum N         after the budget, continue until N inputs of each target have got past the header
   --seed N            the seed of each target's first slice (default: a fresh one)
   --record FILE       append a line for each target to FILE
   --unpack            only extract the packed seeds into the corpus
@@ -41,6 +42,7 @@ struct Options {
     build: bool,
     jobs: Option<NonZeroUsize>,
     budget: Duration,
+    minimum: u64,
     seed: u64,
     record: Option<PathBuf>,
     unpack: bool,
@@ -97,6 +99,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
                 let jobs = value()?.parse();
                 options.jobs = Some(jobs.map_err(|_| format!("{word} needs a number above 0"))?);
             }
+            "--minimum" => {
+                let minimum = value()?.parse();
+                options.minimum = minimum.map_err(|_| format!("{word} needs a number"))?;
+            }
             "--minutes" => {
                 let minutes: Result<u32, _> = value()?.parse();
                 let minutes = minutes.map_err(|_| format!("{word} needs a number"))?;
@@ -118,7 +124,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options, String> {
     Ok(options)
 }
 
-/// Returns true if every target has run, none has a finding, and the campaign was not interrupted.
+/// Returns true if every target has run and reached the minimum, none has a finding, and the campaign was not interrupted.
 fn run(options: &Options) -> io::Result<bool> {
     if let Some(folder) = &options.pack {
         for target in &options.targets {
@@ -145,7 +151,7 @@ fn run(options: &Options) -> io::Result<bool> {
     let progress = progress.into_inner();
     let mut has_passed = !progress.is_stopped;
     for (target, tally) in options.targets.iter().zip(&progress.tallies) {
-        has_passed &= tally.runs > 0 && !tally.has_finding;
+        has_passed &= tally.runs > 0 && tally.counted >= options.minimum && !tally.has_finding;
         report(target, tally, options)?;
     }
     Ok(has_passed)
@@ -181,7 +187,8 @@ fn run_job(options: &Options, begun: Instant, progress: &Mutex<Progress>) -> io:
     loop {
         let (index, seed) = {
             let mut progress = progress.lock();
-            let next = schedule::next(&progress.tallies, begun.elapsed() >= options.budget);
+            let is_spent = begun.elapsed() >= options.budget;
+            let next = schedule::next(&progress.tallies, is_spent, options.minimum);
             let Some(index) = next.filter(|_| !progress.is_stopped) else {
                 return Ok(());
             };
@@ -197,6 +204,7 @@ fn run_job(options: &Options, begun: Instant, progress: &Mutex<Progress>) -> io:
         tally.is_running = false;
         tally.has_finding = outcome.is_finding;
         tally.runs += outcome.runs;
+        tally.counted += outcome.counted;
         tally.seconds += started.elapsed().as_secs_f64();
         tally.add_slice(outcome.new_edges);
     }
@@ -316,8 +324,8 @@ fn report(target: &Target, tally: &Tally, options: &Options) -> io::Result<()> {
     let seeds = format!("{}..{last_seed}", options.seed);
     let violations = u64::from(tally.has_finding);
     say(&format!(
-        "{name}: {} executions in {:.0} s, {} new edges, seeds {seeds}, {violations} violations\n",
-        tally.runs, tally.seconds, tally.new_edges,
+        "{name}: {} of {} executions past the header in {:.0} s, {} new edges, seeds {seeds}, {violations} violations\n",
+        tally.counted, tally.runs, tally.seconds, tally.new_edges,
     ));
     // Nothing run proves nothing, and is no figure.
     let Some(record) = options.record.as_ref().filter(|_| tally.runs > 0) else {
@@ -325,14 +333,19 @@ fn report(target: &Target, tally: &Tally, options: &Options) -> io::Result<()> {
     };
     let figure = Figure {
         command: format!(
-            "cargo run -p quorate-fuzz-targets --bin campaign -- --build {}",
+            "cargo run -p quorate-fuzz-targets --bin campaign -- --build --minutes {} --minimum {} {}",
+            options.budget.as_secs() / 60,
+            options.minimum,
             target.name
         ),
         seeds,
         violations,
         seconds: tally.seconds.round(),
-        note: format!("{} new edges", tally.new_edges),
-        ..Figure::new(&name, tally.runs as f64, "executions")
+        note: format!(
+            "past the header, of {} executions; {} new edges",
+            tally.runs, tally.new_edges
+        ),
+        ..Figure::new(&name, tally.counted as f64, "executions")
     };
     figure.record(record)
 }

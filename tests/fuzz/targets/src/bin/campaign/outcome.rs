@@ -3,6 +3,7 @@
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
+use quorate_fuzz_targets::COUNTED;
 use rustix::process::Signal;
 
 /// libFuzzer's exit code after SIGINT or SIGTERM.
@@ -20,6 +21,8 @@ const CRASHES: [Signal; 5] = [
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) runs: u64,
+    /// A lower bound on the runs that got past the header, without those that loaded the corpus.
+    pub(crate) counted: u64,
     /// Edges that the corpus did not cover when the process started.
     pub(crate) new_edges: u64,
     pub(crate) is_finding: bool,
@@ -37,21 +40,26 @@ impl Outcome {
             .iter()
             .any(|it| status.signal() == Some(it.as_raw()));
         let is_interrupted = status.code() == Some(INTERRUPTED);
-        // The first line with a coverage figure after the corpus was loaded, and the last one.
-        let mut edges = log
-            .lines()
-            .skip_while(|line| !line.contains("INITED"))
-            .filter_map(|line| line.split_once(" cov: ")?.1.split(' ').next()?.parse().ok());
-        let (before, after): (Option<u64>, _) = (edges.next(), edges.last());
         Some(Self {
-            new_edges: after
-                .zip(before)
-                .map_or(0, |(after, before)| after.saturating_sub(before)),
+            new_edges: growth(log, " cov: "),
+            counted: growth(log, COUNTED),
             runs: runs.or(has_crashed.then_some(0))?,
             is_finding: !is_interrupted && !status.success(),
             is_interrupted,
         })
     }
+}
+
+/// Returns how much the number after `label` has grown since the corpus was loaded.
+fn growth(log: &str, label: &str) -> u64 {
+    let mut numbers = log
+        .lines()
+        .skip_while(|line| !line.contains("INITED"))
+        .filter_map(|line| line.split_once(label)?.1.split(' ').next()?.parse().ok());
+    let (before, after): (Option<u64>, _) = (numbers.next(), numbers.last());
+    after
+        .zip(before)
+        .map_or(0, |(after, before)| after.saturating_sub(before))
 }
 
 #[cfg(test)]
@@ -76,6 +84,13 @@ mod tests {
                    #200\tDONE   cov: 33 ft: 70\nstat::number_of_executed_units: 200\n";
         let outcome = Outcome::of(ExitStatus::from_raw(0), log).unwrap();
         assert_eq!(outcome.new_edges, 3);
+    }
+
+    #[test]
+    fn loading_the_corpus_does_not_count() {
+        let log = "counted: 100\n#150\tINITED\ncounted: 200\ncounted: 300\nstat::number_of_executed_units: 900\n";
+        let outcome = Outcome::of(ExitStatus::from_raw(0), log).unwrap();
+        assert_eq!((outcome.counted, outcome.runs), (100, 900));
     }
 
     #[test]
