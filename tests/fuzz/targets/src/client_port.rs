@@ -99,7 +99,8 @@ pub fn response(input: &[u8]) -> bool {
 /// A list of operations, or of results.
 pub fn multi(body: &[u8]) -> bool {
     let check = |op| check_request(op, body) | check_response(op, body);
-    check(OpCode::Multi) | check(OpCode::MultiRead)
+    // The fifth byte is set if the list ends before its first operation.
+    (check(OpCode::Multi) | check(OpCode::MultiRead)) && body.get(4) == Some(&0)
 }
 
 fn operation(input: &[u8]) -> Option<(OpCode, &[u8])> {
@@ -120,7 +121,7 @@ fn check_request(op: OpCode, body: &[u8]) -> bool {
     // Bytes that are no text become characters of three bytes.
     assert!(again.len() <= 3 * body.len());
     assert_eq!(Request::decode(op, &again).as_ref(), Ok(&request));
-    true
+    !again.is_empty()
 }
 
 fn check_response(op: OpCode, body: &[u8]) -> bool {
@@ -132,7 +133,7 @@ fn check_response(op: OpCode, body: &[u8]) -> bool {
         .encode(&mut again)
         .expect("what was decoded encodes");
     assert_eq!(Response::decode(op, &again).as_ref(), Ok(&response));
-    true
+    !again.is_empty()
 }
 
 /// All that a connection takes off its socket, in chunks: a four-letter word, or a handshake and

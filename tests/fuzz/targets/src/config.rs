@@ -81,6 +81,7 @@ pub fn dynamic_config(input: &[u8]) -> bool {
     ) else {
         return member.is_ok();
     };
+    let has_member = member.is_ok() || !first.members.is_empty();
     assert!(first.voters.iter().all(|id| first.members.contains_key(id)));
     let lines: String = first
         .members
@@ -92,7 +93,7 @@ pub fn dynamic_config(input: &[u8]) -> bool {
 
     // The engine knows no membership without voters.
     let Ok(now) = Membership::new(vec![first.voters.clone()], first.members.clone()) else {
-        return true;
+        return has_member;
     };
     let request = ReconfigRequest {
         joining: parts.next().map(ToOwned::to_owned),
@@ -106,7 +107,7 @@ pub fn dynamic_config(input: &[u8]) -> bool {
             Member::parse(id, &node.line).expect("what is kept can be read");
         }
     }
-    true
+    has_member
 }
 
 fn members_request(text: &str) -> ReconfigRequest {

@@ -116,7 +116,7 @@ pub fn log_records(input: &[u8]) -> bool {
     let mut input = Cursor::new(input);
     let mut segments = vec![Vec::new()];
     let mut sequence = number(&mut input);
-    let mut previous = 0;
+    let (mut previous, mut has_record) = (0, false);
     let mut needs_checkpoint = true;
     for _ in 0..BATCHES_MAX {
         // A new segment, a seal, and how many records.
@@ -135,6 +135,7 @@ pub fn log_records(input: &[u8]) -> bool {
         }
         for _ in 0..usize::from(shape & 0x3f) % RECORDS_MAX {
             any_record(&mut input, &mut records);
+            has_record = true;
             count += 1;
         }
         let place = (sequence, segments.len() as u64, previous);
@@ -153,7 +154,7 @@ pub fn log_records(input: &[u8]) -> bool {
         file.resize(length, 0);
         (segment_path(number), file)
     });
-    open_twice(&BTreeMap::from_iter(files))
+    open_twice(&BTreeMap::from_iter(files)) && has_record
 }
 
 /// Mostly small, so that records refer to each other; also the largest.

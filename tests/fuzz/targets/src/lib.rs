@@ -20,6 +20,7 @@ pub mod peers;
 pub mod recipes;
 pub mod state;
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Precedes the running total of [`count`] in a fuzzer's log.
@@ -127,6 +128,18 @@ pub fn count(is_counted: bool) {
             eprintln!("{COUNTED}{total}");
         }
     }
+}
+
+/// Returns true if the bytes of `input` after the first `header` ones change the error of `decode`, which therefore reads them.
+fn fails_after<T, E: Display>(
+    header: usize,
+    input: &[u8],
+    decode: fn(&[u8]) -> Result<T, E>,
+) -> bool {
+    let error = |bytes| decode(bytes).err().map(|error| error.to_string());
+    input
+        .get(..header)
+        .is_some_and(|header| error(header) != error(input))
 }
 
 fn is_json_object(bytes: &[u8]) -> bool {

@@ -161,7 +161,7 @@ fn encoded<T: Serialize>(message: &T) -> BytesMut {
 
 fn check<T: DeserializeOwned + Serialize + PartialEq + Debug>(frame: &Frame) -> bool {
     let Ok(message) = frame.decode::<T>() else {
-        return false;
+        return crate::fails_after(4, &frame.body, |body| wire::decode::<T>(body));
     };
     let again: T = wire::decode(&encoded(&message)).expect("what was encoded decodes");
     assert_eq!(again, message);

@@ -23,7 +23,8 @@ use crate::cursor::Cursor;
 /// Checks that a log entry that decodes also round-trips.
 pub fn command(stored: &[u8]) -> bool {
     let Ok(command) = Command::decode(stored) else {
-        return false;
+        // The version, the time, and the lengths of three nested arrays.
+        return crate::fails_after(12, stored, Command::decode);
     };
     let again = command
         .encode(stored.len())

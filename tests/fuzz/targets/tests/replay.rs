@@ -95,7 +95,7 @@ fn the_files_of_real_etcd_and_zookeeper_are_accepted_by_their_targets() {
 
 #[test]
 fn input_without_a_header_counts_for_no_target() {
-    let counts = |target: &&Target| (target.check)(b"") || (target.check)(&[0xff; 64]);
+    let counts = |target: &&Target| (target.check)(b"") || (target.check)(&[0x7f; 64]);
     let counting: Vec<&str> = ALL.iter().filter(counts).map(|it| it.name).collect();
     assert!(counting.is_empty(), "{counting:?}");
 }
