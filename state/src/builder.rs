@@ -322,6 +322,7 @@ fn name_of(path: &str) -> Result<&str, BuildError> {
         Some((parent, name))
             if !name.is_empty()
                 && !name.contains('\0')
+                && parent != "/"
                 && (parent.is_empty() || parent.starts_with('/')) =>
         {
             Ok(name)

@@ -133,6 +133,7 @@ fn what_does_not_fit_is_refused() {
         ("/x/y", znode(1), BuildError::NoParent),
         ("x", znode(1), BuildError::BadPath),
         ("/x/", znode(1), BuildError::BadPath),
+        ("//x", znode(1), BuildError::BadPath),
         ("x/y", znode(1), BuildError::BadPath),
         ("/x\0", znode(1), BuildError::BadPath),
         ("/zookeeper", ephemeral, BuildError::System),
