@@ -1,5 +1,5 @@
 //! The services in `examples`, which are a workspace of their own: here they are built with what is there anyway, and tried.
-#![expect(dead_code, reason = "their `main` is for whoever copies them")]
+#![expect(dead_code, reason = "the tests do not call `main`")]
 
 #[path = "../../examples/config/src/main.rs"]
 mod config;
