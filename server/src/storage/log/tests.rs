@@ -733,6 +733,48 @@ fn purge_frees_segments_only_once_durable_and_survives_a_power_cut() {
     assert_eq!(log.id_at(88), None);
 }
 
+#[test]
+fn startup_removes_purged_segments_that_a_crash_has_left() {
+    let (disk, log) = start(&small());
+    append_each(&log, 100, 400);
+    wait_for_spare(&log);
+    let mut image = disk.image();
+    log.purge(id(1, 89)).unwrap();
+    let kept = all(&log);
+    log.close().unwrap();
+    let purged = disk.image();
+    assert!(!purged.contains_key(&segment_path(1)));
+    // The purge is durable, but no segment has been removed.
+    image.extend(purged.clone());
+    let disk = MemoryDisk::from_image(&image);
+    open(&disk).close().unwrap();
+    let names = |image: BTreeMap<PathBuf, _>| image.into_keys().collect::<Vec<_>>();
+    assert_eq!(names(disk.image()), names(purged));
+    assert_eq!(all(&after_a_power_cut(&disk)), kept);
+}
+
+#[test]
+fn a_purge_removes_its_segments_although_a_truncation_is_queued() {
+    let (disk, log) = start(&small());
+    append_each(&log, 100, 400);
+    // The writer pauses, and then puts the purge and the truncation into separate batches.
+    let ((pauses, has_paused), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
+    let pausing = move |result: Outcome| {
+        pauses.send(result).unwrap();
+        resumed.recv().ok();
+    };
+    log.append([entry(1, 100, 10)], Box::new(pausing)).unwrap();
+    wait(&has_paused).unwrap();
+    log.append([entry(1, 101, 10)], waiter().0).unwrap();
+    log.purge(id(1, 89)).unwrap();
+    log.truncate_after(Some(id(1, 99))).unwrap();
+    drop(resume);
+    let kept = all(&log);
+    log.close().unwrap();
+    assert_eq!(disk.contents(&segment_path(1)), None);
+    assert_eq!(all(&after_a_power_cut(&disk)), kept);
+}
+
 /// Without directory syncs, a segment's name is lost together with its acknowledged entries. This
 /// test verifies that the in-memory disk models that loss.
 #[test]

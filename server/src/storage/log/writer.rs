@@ -150,6 +150,8 @@ pub(crate) struct Writer {
     current: Current,
     /// Whether the last batch was small, and the disk fast.
     was_brief: bool,
+    /// The removal of all segments with a lower sequence has been scheduled.
+    removed_below: u64,
 }
 
 /// What the writer does next.
@@ -293,11 +295,13 @@ impl Writer {
             partial: None,
             current: Current::default(),
             was_brief: false,
+            removed_below: 0,
         }
     }
 
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self) {
         let shared = self.shared.clone();
+        self.remove_purged(&mut shared.inner.lock());
         self.ask_for_next_segment(&mut shared.inner.lock());
         let mut writer = Box::new(self);
         let mut nothing_came = false;
@@ -596,19 +600,24 @@ impl Writer {
         shared.room.notify_waiters();
     }
 
-    /// Schedules the removal of purged segments once the purge is durable.
-    fn remove_purged(&self, inner: &mut MutexGuard<'_, Inner>) {
-        if self.current.purges == 0 || inner.purges > 0 || !inner.truncations.is_empty() {
+    /// Schedules the removal of purged segments once every purge and truncation is durable.
+    ///
+    /// This depends on the state of the log and not on the last batch, because a purge is never repeated: its segments
+    /// would otherwise stay after a crash, or after a batch that a truncation followed.
+    fn remove_purged(&mut self, inner: &mut Inner) {
+        if inner.view.purged.is_none() || inner.purges > 0 || !inner.truncations.is_empty() {
             return;
         }
         let active = self.position.segment.sequence;
         let oldest = inner.view.oldest_segment().unwrap_or(active).min(active);
         let purged: Vec<u64> = inner
             .files
-            .range(..oldest)
+            .range(self.removed_below..)
             .map(|(sequence, _)| *sequence)
+            .take_while(|sequence| *sequence < oldest)
             .collect();
         if !purged.is_empty() {
+            self.removed_below = oldest;
             self.shared.ask(inner, Job::Remove(purged));
         }
     }
