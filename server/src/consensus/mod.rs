@@ -171,6 +171,11 @@ impl Consensus {
         self.readiness.leadership()
     }
 
+    /// The index of the last entry that `server` has acknowledged, if this server leads.
+    pub fn acknowledged_by(&self, server: u64) -> Option<u64> {
+        self.raft.logs().acknowledged(server)
+    }
+
     /// Returns this server's role, by the same judgement as [`Consensus::leadership`].
     pub fn role(&self) -> Role {
         self.readiness.role()

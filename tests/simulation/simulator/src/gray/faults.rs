@@ -252,6 +252,8 @@ impl Run {
         const LINK_TESTS_PER_SECOND: u64 = 2_000;
         let (network, limit) = (self.ensemble.network.clone(), self.plan.recovery_limit());
         self.ensemble.kill(follower);
+        // A follower with a slow disk serves entries before it acknowledges them, so an earlier fault can leave some to resend.
+        let resent = self.unacknowledged_bytes(leader, follower);
         let mut raw = self.session(leader).await?;
         let written = self.writes.burst(&mut raw, COUNT, BYTES);
         // The simulated window of a connection holds a tenth of them.
@@ -275,9 +277,22 @@ impl Run {
         let sent = network.sent_bytes(&ways) as u64;
         network.set_faults(&ways, LinkFaults::default());
         let overhead = OVERHEAD_PER_SECOND + LINK_TESTS_PER_SECOND * (self.plan.servers - 1);
-        match sent <= data * 6 / 5 + begun.elapsed().as_secs() * overhead {
+        match sent <= data * 6 / 5 + resent + begun.elapsed().as_secs() * overhead {
             true => Ok(()),
-            false => Err(format!("{sent} bytes were sent for {data} bytes of data")),
+            false => Err(format!(
+                "{sent} bytes were sent for {data} bytes of new data and {resent} unacknowledged bytes"
+            )),
         }
+    }
+
+    /// The size of the leader's entries that the follower has not acknowledged.
+    fn unacknowledged_bytes(&self, leader: u64, follower: u64) -> u64 {
+        let entries = self.ensemble.server(leader).and_then(|server| {
+            let node = server.node();
+            let next = node.consensus.acknowledged_by(follower)? + 1;
+            node.log.find(next, u64::MAX, usize::MAX).read().ok()
+        });
+        let sizes = entries.iter().flatten().map(|entry| entry.payload.len());
+        sizes.sum::<usize>() as u64
     }
 }

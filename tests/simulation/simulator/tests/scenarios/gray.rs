@@ -141,6 +141,24 @@ fn a_replaced_leader_with_a_slow_disk_leaves_a_thin_link_to_its_successor() {
 }
 
 #[test]
+fn a_follower_that_was_killed_during_a_sync_receives_its_unacknowledged_entries_once() {
+    let verdict = run_plan(Plan {
+        seed: 544_035_699_737,
+        servers: 3,
+        sync: Delay {
+            ms: 1_808,
+            server: Some(1),
+        },
+        round_trip: Delay {
+            ms: 117,
+            server: Some(2),
+        },
+        faults: vec![Fault::FollowerDiskHangs, Fault::Burst, Fault::ThinLink],
+    });
+    assert_eq!(verdict.violations, Vec::<String>::new());
+}
+
+#[test]
 fn a_new_leader_keeps_the_only_stream_of_a_follower_whose_slow_disk_it_waits_for() {
     let failover = Cell {
         latent: Latent::OutboundBlocked,
