@@ -125,13 +125,13 @@ pub const AIMS: &[Aim] = &[
 const INTRODUCTION: &str = "\
 # Test evidence
 
-This page reports how much testing stands behind the [guarantees](guarantees.md). Each row names the dates of its runs.
+This page reports how much testing stands behind the [guarantees](guarantees.md). Each row names the commits that it tested.
 Where a row combines several runs, the command is that of the latest run, or of the fuzz target with the fewest executions.
 
-`just trust` generates the table from [`figures.jsonl`](trust/figures.jsonl), which also has the commit and details of each
+`just trust` generates the table from [`figures.jsonl`](trust/figures.jsonl), which also has the date and details of each
 result. The commands append to that file when given `--record FILE`.
 
-| Check | Count | Violations | Seeds | Date | Command |
+| Check | Count | Violations | Seeds | Commit | Command |
 | --- | ---: | ---: | --- | --- | --- |
 ";
 
@@ -235,7 +235,7 @@ fn sum<'f>(runs: impl Iterator<Item = &'f Figure> + Clone) -> Option<Figure> {
     })
 }
 
-/// Returns the figure with the lowest count, carrying the violations and dates of all `figures`.
+/// Returns the figure with the lowest count, carrying the violations and commits of all `figures`.
 fn least(figures: &[Figure]) -> Option<Figure> {
     let mut least = figures
         .iter()
@@ -245,7 +245,7 @@ fn least(figures: &[Figure]) -> Option<Figure> {
         least.seeds.clear();
     }
     least.violations = figures.iter().map(|figure| figure.violations).sum();
-    least.date = list(figures.iter().map(|figure| &*figure.date));
+    least.commit = list(figures.iter().map(|figure| &*figure.commit));
     Some(least)
 }
 
@@ -262,7 +262,7 @@ fn row(label: &str, figure: &Figure) -> String {
         Grouped(figure.count).to_string(),
         figure.violations.to_string(),
         figure.seeds.clone(),
-        figure.date.clone(),
+        figure.commit.clone(),
         format!("`{}`", figure.command),
     ];
     let cells = cells.map(|cell| cell.replace('|', "\\|"));
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_names_the_dates_of_the_runs_that_it_counts() {
+    fn a_row_names_the_commits_of_the_runs_that_it_counts() {
         let at = |mark: &str, name, seeds| Figure {
             date: mark.to_owned(),
             commit: mark.to_uppercase(),
@@ -386,9 +386,9 @@ mod tests {
             at("eee", "fuzz-command", ""),
         ];
         let page = page(&figures, "");
-        assert!(line(&page, AIMS[0].what).contains("| bbb, ccc |"), "{page}");
-        assert!(line(&page, "2 targets").contains("| ddd, eee |"), "{page}");
-        assert_eq!(current(&figures)[0].commit, "BBB, CCC");
+        assert!(line(&page, AIMS[0].what).contains("| BBB, CCC |"), "{page}");
+        assert!(line(&page, "2 targets").contains("| DDD, EEE |"), "{page}");
+        assert_eq!(current(&figures)[0].date, "bbb, ccc");
     }
 
     #[test]
