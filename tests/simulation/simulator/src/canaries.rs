@@ -269,9 +269,10 @@ const PLANTED: &[(Canary, Weather)] = {
         (C::OlderDataGoOn, life(Three, &[Act::PutBack])),
         (C::LinesOfMinority, life(Three, &[Act::WrongFile])),
         (C::SilentOutOfService, life(Three, &[Act::LoseMajority])),
+        // Once the members' incarnations are recorded, their check also rejects the other ensemble's servers.
         (
             C::OtherEnsembleAdmitted,
-            life(Three, &[Act::BeginAgain, Act::LoseMajority]),
+            W::Brief(Marker, &[], Some(Kin::Unrelated)),
         ),
         (C::UsedDataGiveWay, life(ThreeAlone, &[Act::RollingRestart])),
         (C::GivenUpGoOn, life(Three, &[Act::Shrink])),
