@@ -775,6 +775,19 @@ fn a_purge_removes_its_segments_although_a_truncation_is_queued() {
     assert_eq!(all(&after_a_power_cut(&disk)), kept);
 }
 
+#[test]
+fn a_log_opens_without_the_segments_that_a_truncation_has_emptied() {
+    let (disk, log) = start(&small());
+    append_each(&log, 100, 400);
+    log.purge(id(1, 0)).unwrap();
+    vote(&log, 2).unwrap();
+    log.truncate_after(Some(id(1, 0))).unwrap();
+    append(&log, [entry(2, 1, 10)]).unwrap();
+    log.close().unwrap();
+    assert_eq!(disk.contents(&segment_path(1)), None);
+    assert_eq!(all(&after_a_power_cut(&disk)), [entry(2, 1, 10)]);
+}
+
 /// Without directory syncs, a segment's name is lost together with its acknowledged entries. This
 /// test verifies that the in-memory disk models that loss.
 #[test]

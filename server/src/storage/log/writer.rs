@@ -600,10 +600,10 @@ impl Writer {
         shared.room.notify_waiters();
     }
 
-    /// Schedules the removal of purged segments once every purge and truncation is durable.
+    /// Schedules the removal of the segments before the oldest entry, once every purge and truncation is durable.
     ///
-    /// This depends on the state of the log and not on the last batch, because a purge is never repeated: its segments
-    /// would otherwise stay after a crash, or after a batch that a truncation followed.
+    /// A purge is never repeated, so this checks the log's state instead of the last batch. Otherwise, the segments would
+    /// stay after a crash, or if a truncation was queued when the purge became durable.
     fn remove_purged(&mut self, inner: &mut Inner) {
         if inner.view.purged.is_none() || inner.purges > 0 || !inner.truncations.is_empty() {
             return;

@@ -252,7 +252,7 @@ impl Run {
         const LINK_TESTS_PER_SECOND: u64 = 2_000;
         let (network, limit) = (self.ensemble.network.clone(), self.plan.recovery_limit());
         self.ensemble.kill(follower);
-        // A follower with a slow disk serves entries before it acknowledges them, so an earlier fault can leave some to resend.
+        // After an earlier fault, a slow disk can have entries that are written but not acknowledged. The leader resends them.
         let resent = self.unacknowledged_bytes(leader, follower);
         let mut raw = self.session(leader).await?;
         let written = self.writes.burst(&mut raw, COUNT, BYTES);
