@@ -9,11 +9,16 @@ use super::Health;
 use super::stalls::STALLED;
 use crate::membership::bootstrap::contact::formation::describe_server;
 use crate::peers::wire::Standing;
+use crate::raft::leadership::Leadership;
 use crate::raft::timings::{EXPLAIN_AFTER, REPORT_INTERVAL};
 
 /// Said by a server whose data ZooKeeper got.
 const GIVEN_BACK_ADVICE: &str = "`quorate export` has exported this server's data to ZooKeeper: if ZooKeeper is serving \
      clients, stop this server, disable its service, and repeat the export";
+
+/// The reason of a server that is in contact with its leader.
+const CATCHING_UP: &str = "this server has not caught up with its leader yet: if that continues, check this server's \
+     other warnings, and its lag in `quorate status`";
 
 /// Logs the reason from time to time, as long as clients are not served. ZooKeeper may have this server's data back.
 pub(crate) async fn run(health: Arc<Health>, is_given_back: bool) {
@@ -68,10 +73,16 @@ async fn why_not_serving(health: &Health) -> String {
     let own = health.server;
     let now = health.raft.view();
     let voters = now.voters();
+    let is_led = matches!(health.readiness.leadership(), Leadership::Other { .. });
     if !health.membership.has_members() {
-        return "this server has no data yet, and no leader has contacted it: add it to the \
-             members' server.N lines, or with a reconfig, and check that they can connect to its peer port"
-            .to_owned();
+        return match is_led {
+            true => CATCHING_UP,
+            false => {
+                "this server has no data yet, and no leader has contacted it: add it to the \
+                 members' server.N lines, or with a reconfig, and check that they can connect to its peer port"
+            }
+        }
+        .to_owned();
     }
     if health.readiness.is_stalled() && health.readiness.has_quorum() && health.log.has_space() {
         return STALLED.to_owned();
@@ -95,6 +106,7 @@ async fn why_not_serving(health: &Health) -> String {
                  replicate: free disk space, and it resumes automatically"
                     .to_owned()
             }
+            _ if is_led && !health.readiness.is_settled() => CATCHING_UP.to_owned(),
             true => format!(
                 "servers {voters:?} are reachable, but no leader has contacted this server: an \
                  election is in progress, this server was removed, or the leader's server.N \
