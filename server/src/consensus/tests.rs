@@ -16,13 +16,15 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Consensus;
 use crate::config::{Config, Override};
-use crate::membership::bootstrap::contact::formation::FormationError;
+use crate::membership::bootstrap::contact::formation::{FormationError, ask_status};
 use crate::membership::bootstrap::contact::survey::Applicant;
 use crate::membership::peer_admission::PeerAdmission;
 use crate::membership::rules::reconcile::Age;
 use crate::membership::server_lines::ServerLines;
 use crate::peers::listener::{BACKLOG, PeerPort};
-use crate::peers::wire::{Append, Ballot, Kind, LogPosition, Rejoin, SentEntry, VoteAsked, Voted};
+use crate::peers::wire::{
+    Append, Ballot, Kind, LogPosition, Rejoin, SentEntry, StatusAsked, VoteAsked, Voted,
+};
 use crate::peers::{AddressBook, Links, PeerError, PeerPolicy, PeerResponse, Peers, Service};
 use crate::raft::Role;
 use crate::raft::candidacy::Abstention;
@@ -519,10 +521,45 @@ async fn rejoin_is_retried_with_a_higher_incarnation_if_a_newer_one_is_recorded(
         client_port: 2181,
         migrated: None,
     };
-    let taken_in = tokio::time::timeout(PATIENCE, applicant.rejoin(leader.ensemble_id(), 1));
-    let identity = taken_in.await.unwrap().unwrap().unwrap();
-    assert_eq!(identity.incarnation, known + 1);
-    assert_eq!(leader.known_incarnation(server), Some(known + 1));
+    let mut requested = 1;
+    let request = applicant.rejoin(leader.ensemble_id(), &mut requested);
+    let response = tokio::time::timeout(PATIENCE, request).await.unwrap();
+    assert_eq!(response.unwrap().unwrap().incarnation, requested);
+    assert!(requested > known);
+    assert_eq!(leader.known_incarnation(server), Some(requested));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejoin_request_of_an_exited_process_does_not_displace_its_successor() {
+    let ensemble = Ensemble::of_three();
+    let mut servers = ensemble.start_all().await;
+    let id = stop_a_follower(&mut servers).await;
+    let server = id as u64;
+    let leader = a_leader_among(&servers).await;
+    let known = until(leader, |leader| leader.known_incarnation(server)).await;
+    expiring(leader, server).await;
+    let (_policy, stop) = serve_status_as(&ensemble, id);
+    let cluster = &leader.membership;
+    let _paused = cluster.reconciling.lock().await;
+    let rejoin = Rejoin {
+        cluster: leader.ensemble_id(),
+        server,
+        incarnation: known + 2,
+        run: Some(1),
+    };
+    let request = cluster.rejoin(rejoin, ([127, 0, 0, 1], 1).into());
+    let exit = async {
+        until(leader, |_| cluster.roster.newcomer(server)).await;
+        drop(stop);
+        while ask_status(&cluster.peers, server, StatusAsked::default())
+            .await
+            .is_ok()
+        {}
+        cluster.roster.note_newcomer(server, known + 1);
+    };
+    let (response, ()) = tokio::join!(request, exit);
+    assert_eq!(response, PeerResponse::NotLeader);
+    assert_eq!(cluster.roster.newcomer(server), Some(known + 1));
 }
 
 /// Waits until the leader has noticed that `server` is gone. Before that, a rejoin request could

@@ -23,7 +23,8 @@ impl Cluster {
                 format!("the leader has the same server id, {server}: give each server its own id");
             return PeerResponse::Refused { reason };
         }
-        if let Err(refused) = check_returning(&self.peers, self.server, rejoin, address).await {
+        let check = || check_returning(&self.peers, self.server, rejoin, address);
+        if let Err(refused) = check().await {
             return refused;
         }
         let deadline = Instant::now() + OWN_LOG_PATIENCE;
@@ -43,9 +44,13 @@ impl Cluster {
                     Some(incarnation) if incarnation >= rejoin.incarnation => {
                         return PeerResponse::KnownNewer { incarnation };
                     }
-                    _ if is_member => self.roster.note_newcomer(server, rejoin.incarnation),
                     // It joins like any new server.
-                    _ => break,
+                    _ if !is_member => break,
+                    _ if self.roster.newcomer(server) == Some(rejoin.incarnation) => {}
+                    // The request may have outlived its process, and must not displace a later process's directory.
+                    _ if check().await.is_err() => break,
+                    _ if self.raft.view().set_at() != now.set_at() => {}
+                    _ => self.roster.note_newcomer(server, rejoin.incarnation),
                 }
             }
             sleep(RETRY).await;

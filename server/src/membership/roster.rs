@@ -296,7 +296,7 @@ impl Roster {
         *sightings.first.entry(server).or_insert(incarnation) == incarnation
     }
 
-    pub(super) fn newcomer(&self, server: u64) -> Option<u64> {
+    pub(crate) fn newcomer(&self, server: u64) -> Option<u64> {
         self.sightings.lock().newcomers.get(&server).copied()
     }
 

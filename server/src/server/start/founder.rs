@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::membership::bootstrap::contact::exchange::{Phase, Report};
 use crate::membership::bootstrap::contact::explain::Situation;
-use crate::membership::bootstrap::contact::formation::{draw_incarnation, zxid_after};
+use crate::membership::bootstrap::contact::formation::{
+    draw_incarnation, incarnation_above, zxid_after,
+};
 use crate::membership::bootstrap::contact::survey::{Applicant, Round, Survey};
 use crate::membership::bootstrap::contact::wait_log::WaitLog;
 use crate::membership::bootstrap::rules::ballot::{
@@ -147,6 +149,7 @@ pub(crate) async fn found(
         snapshot,
         is_rolled_back: false,
         checked: BTreeMap::new(),
+        requested: None,
         log: WaitLog::new(),
     };
     founder.run().await
@@ -168,6 +171,9 @@ struct Founder<'a> {
     is_rolled_back: bool,
     /// Whether the contents that peers have committed are in the history of `seed`.
     checked: BTreeMap<Contents, bool>,
+    /// The incarnation of the last request to rejoin. A leader may serve a request long after this server has stopped waiting
+    /// for it, so the server never takes a lower incarnation, which that request would supersede.
+    requested: Option<u64>,
     log: WaitLog,
 }
 
@@ -598,9 +604,12 @@ impl Founder<'_> {
             .status
             .voters
             .contains(&applicant.server);
-        let blank = self.local.blank.filter(|it| it.cluster == cluster);
+        // A pending request would supersede the blank directory.
+        let blank = self.local.blank;
+        let blank = blank.filter(|it| it.cluster == cluster && self.requested.is_none());
         // Not the ledger's incarnation: if that is the known one, its directory has had entries that this one lacks.
-        let incarnation = draw_incarnation(self.terms.clock, self.terms.randomness);
+        let draw = || draw_incarnation(self.terms.clock, self.terms.randomness);
+        let mut incarnation = self.requested.unwrap_or_else(draw);
         let (identity, is_listed) =
             match voting::entry(known, is_voter, blank.map(|it| it.incarnation)) {
                 Entry::Join => {
@@ -617,8 +626,12 @@ impl Founder<'_> {
                 }
                 Entry::Replace(known) => {
                     self.log.requests_to_rejoin(&applicant);
-                    let incarnation = incarnation.max(known.saturating_add(1));
-                    let answer = match applicant.rejoin(cluster, incarnation).await {
+                    // The log may already name this process's own request.
+                    if known >= incarnation && self.requested != Some(known) {
+                        incarnation = incarnation_above(known, incarnation);
+                    }
+                    let requested = self.requested.insert(incarnation);
+                    let answer = match applicant.rejoin(cluster, requested).await {
                         // This server's own ensemble may respond later.
                         Err(refusal) if member.is_elsewhere => Err(refusal.to_string()),
                         answer => answer?,

@@ -84,14 +84,23 @@ pub enum Misfit {
     NotListed { members: usize },
 }
 
+/// How many of an incarnation's lowest bits are random.
+const RANDOM_BITS: u32 = 20;
+
 /// Generates an incarnation number: the time, so that newer data has a higher number, and 20 random
 /// bits for uniqueness.
 pub(crate) fn draw_incarnation(clock: &dyn Clock, randomness: &dyn Randomness) -> u64 {
-    const RANDOM_BITS: u32 = 20;
     let mut random = [0; 4];
     randomness.fill(&mut random);
     let time = u64::try_from(clock.wall_ms()).unwrap_or(0);
     time << RANDOM_BITS | u64::from(u32::from_le_bytes(random) >> (32 - RANDOM_BITS))
+}
+
+/// Returns an incarnation above `known`, for a server whose clock is behind it. It keeps the random
+/// bits of `own`, so that successive directories do not arrive at the same number.
+pub(crate) fn incarnation_above(known: u64, own: u64) -> u64 {
+    const RANDOM: u64 = (1 << RANDOM_BITS) - 1;
+    (known | RANDOM).saturating_add(1) | (own & RANDOM)
 }
 
 /// Requests a server's status, and waits for at most [`STATUS_PATIENCE`].
@@ -167,5 +176,14 @@ mod tests {
         let new = draw_incarnation(&At(now + 1), &Fill(0));
         assert!(old < new, "{old} {new}");
         assert_ne!(old, draw_incarnation(&At(now), &Fill(0xfe)));
+    }
+
+    #[test]
+    fn directories_that_are_behind_a_known_incarnation_get_distinct_higher_ones() {
+        for known in [1 << 40, (1 << 40) + 7, (1 << 41) - 1] {
+            let (first, second) = (incarnation_above(known, 0), incarnation_above(known, 5));
+            assert!(known < first && known < second && first != second);
+        }
+        assert_eq!(incarnation_above(u64::MAX, 5), u64::MAX);
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::evidence::addresses;
 use super::exchange::{self, Phase, Response};
-use super::formation::{FormationError, describe_server};
+use super::formation::{FormationError, describe_server, incarnation_above};
 use super::standalone::StandaloneServers;
 use crate::membership::bootstrap::contact::etcd_history::{EtcdHistory, origin_query};
 use crate::membership::bootstrap::rules::ballot::{Member, Peer, Undecided};
@@ -346,8 +346,8 @@ impl Applicant<'_> {
         )
     }
 
-    /// Asks each peer in turn to readmit this server with an incarnation of at least `incarnation`. The inner error says why
-    /// none does yet.
+    /// Asks each peer in turn to readmit this server as `incarnation`, which is raised if the leader knows a newer one. The
+    /// inner error says why no peer does yet.
     ///
     /// # Errors
     ///
@@ -355,7 +355,7 @@ impl Applicant<'_> {
     pub(crate) async fn rejoin(
         &self,
         cluster: u64,
-        mut incarnation: u64,
+        incarnation: &mut u64,
     ) -> Result<Result<Identity, String>, FormationError> {
         let server = self.server;
         let mut reason = self.why_no_leader();
@@ -364,7 +364,7 @@ impl Applicant<'_> {
                 let rejoin = Rejoin {
                     cluster,
                     server,
-                    incarnation,
+                    incarnation: *incarnation,
                     run: Some(self.run),
                 };
                 match timeout(REJOIN_PATIENCE, self.peers.rejoin(other, rejoin)).await {
@@ -372,7 +372,7 @@ impl Applicant<'_> {
                         return Ok(Ok(Identity {
                             cluster,
                             server,
-                            incarnation,
+                            incarnation: *incarnation,
                         }));
                     }
                     Ok(Ok(PeerResponse::Refused { reason })) => {
@@ -381,9 +381,9 @@ impl Applicant<'_> {
                     Ok(Ok(PeerResponse::Elsewhere { reason: found })) => reason = found,
                     // A request of an earlier start may have been served only now.
                     Ok(Ok(PeerResponse::KnownNewer { incarnation: known }))
-                        if known >= incarnation =>
+                        if known >= *incarnation =>
                     {
-                        incarnation = known.saturating_add(1);
+                        *incarnation = incarnation_above(known, *incarnation);
                         continue;
                     }
                     Ok(Ok(_)) | Err(_) => {}

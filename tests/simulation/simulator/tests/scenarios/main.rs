@@ -11,6 +11,7 @@ mod health;
 mod latent;
 mod leader_gone;
 mod operators;
+mod rejoin;
 mod short;
 mod silent_leader;
 mod silent_server;
