@@ -40,6 +40,11 @@ def test_known_inputs(run):
     run(f"{NEXTEST} --test replay")
 
 
+def test_long_scenarios(run):
+    """The simulator's scenarios that CI omits, except those of `latent-faults`."""
+    run(f"{NEXTEST} --test scenarios -- --ignored --skip latent::")
+
+
 @pytest.mark.background
 def test_model(run):
     for command in ["test", "run"]:

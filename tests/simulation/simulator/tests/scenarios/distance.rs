@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 const ROUND_TRIP_MS: u64 = 100;
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_write_waits_for_one_round_trip_and_not_for_those_of_earlier_writes() {
     let round_trip = Duration::from_millis(ROUND_TRIP_MS);
     let [leader, follower] = measure(3, ROUND_TRIP_MS);

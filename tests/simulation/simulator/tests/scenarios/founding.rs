@@ -28,6 +28,7 @@ fn survive(plan: Plan) -> Verdict<Seen> {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn every_entry_point_founds_one_ensemble_with_the_data_of_its_source() {
     for (beginning, seed) in Beginning::ENTRY_POINTS.iter().zip(1..) {
         let mut plan = plan(seed, *beginning);
@@ -38,6 +39,7 @@ fn every_entry_point_founds_one_ensemble_with_the_data_of_its_source() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_fault_at_any_event_leaves_a_founding_that_a_majority_finishes() {
     for (moment, seed) in Moment::OF_FOUNDING.into_iter().zip(1..) {
         let mut plan = plan(seed, Beginning::FromZooKeeper);
@@ -66,6 +68,7 @@ fn a_member_is_replaced_by_etcds_calls_and_the_same_seed_gives_the_same_life() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn emptied_members_with_their_original_flags_found_no_second_ensemble() {
     let mut plan = plan(1, Beginning::EtcdBootstrap);
     (plan.acts, plan.kinds) = (1, vec![Act::OriginalLines]);

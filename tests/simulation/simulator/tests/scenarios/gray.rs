@@ -26,6 +26,7 @@ fn a_fast_ensemble_recovers_from_each_gray_failure_in_time() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_slow_ensemble_recovers_from_each_gray_failure_in_time() {
     survives_all_faults(200, 150);
 }
@@ -241,6 +242,7 @@ fn a_slow_leader_does_not_hand_over_to_a_quorum_that_needs_a_hung_disk() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn followers_keep_their_only_streams_while_a_new_leader_is_slow_to_commit() {
     let everywhere = |ms| Delay { ms, server: None };
     let failover = Cell {

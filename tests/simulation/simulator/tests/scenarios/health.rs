@@ -151,6 +151,7 @@ fn a_follower_whose_only_write_stream_is_swallowed_sends_its_clients_away() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_follower_keeps_its_only_write_stream_while_disks_hang() {
     // The servers whose disks hang, by their distance from the leader's ID. The follower is at 1.
     for offsets in [&[1][..], &[1, 2], &[0, 1, 2]] {
@@ -210,6 +211,7 @@ fn a_session_survives_a_partition_of_all_servers_for_longer_than_its_timeout() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_follower_that_falls_behind_keeps_the_clients_that_it_can_answer_until_the_sync_limit() {
     with_servers(3, async |ensemble, leader| {
         let (follower, network) = (leader % 3 + 1, &ensemble.network);
@@ -309,6 +311,7 @@ fn a_large_write_crosses_the_thin_link_of_a_follower_once_in_each_direction() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_distant_follower_keeps_its_clients_during_a_failover() {
     for (servers, is_only_one_distant) in [(3, false), (5, false), (5, true)] {
         with_servers(servers, async |mut ensemble, leader| {
@@ -337,6 +340,7 @@ fn a_distant_follower_keeps_its_clients_during_a_failover() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_preferred_server_does_not_lead_while_its_links_drop_large_packets() {
     for is_inbound in [false, true] {
         with_servers(3, async |mut ensemble, leader| {
@@ -423,6 +427,7 @@ fn a_large_write_at_a_follower_completes_when_the_leaders_links_drop_large_packe
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_leader_that_its_followers_cannot_connect_to_hands_over() {
     for servers in [3, 5] {
         with_servers(servers, async |ensemble, leader| {
@@ -594,6 +599,7 @@ fn survives_the_loss_of_each_zone(
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn three_regions_survive_the_loss_of_each() {
     let round_trips = [
         ("east", "central", 20),
@@ -604,6 +610,7 @@ fn three_regions_survive_the_loss_of_each() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn two_regions_and_a_tie_breaker_survive_the_loss_of_each() {
     let zones = ["east", "east", "west", "west", "tie"];
     let round_trips = [

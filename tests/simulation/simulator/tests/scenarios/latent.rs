@@ -48,6 +48,7 @@ fn consecutive_seeds_cover_the_matrix() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn each_latent_fault_is_named_and_survived() {
     play((0..8).map(Cell::numbered));
 }

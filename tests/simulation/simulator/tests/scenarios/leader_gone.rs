@@ -28,6 +28,7 @@ fn with_ensemble(servers: u64, seed: u64, test: impl AsyncFnOnce(Ensemble, u64))
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_leader_that_is_killed_is_replaced_without_a_timeout() {
     for (servers, seed) in [(3, 1), (3, 2), (3, 3), (5, 4), (7, 5)] {
         with_ensemble(servers, seed, async |mut ensemble, mut leader| {
@@ -44,6 +45,7 @@ fn a_leader_that_is_killed_is_replaced_without_a_timeout() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_leader_that_a_minority_finds_closed_stays() {
     with_ensemble(5, 1, async |ensemble, leader| {
         let others = ensemble.ids().into_iter().filter(|id| *id != leader);
@@ -56,6 +58,7 @@ fn a_leader_that_a_minority_finds_closed_stays() {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_leader_that_loses_its_connections_and_still_listens_stays() {
     with_ensemble(3, 1, async |ensemble, leader| {
         for id in ensemble.ids() {

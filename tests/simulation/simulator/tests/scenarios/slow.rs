@@ -65,6 +65,7 @@ async fn write_at(ensemble: &Ensemble, server: u64) {
 }
 
 #[test]
+#[ignore = "release check: too slow for CI"]
 fn a_slow_ensemble_keeps_its_leader_and_replaces_one_that_is_lost() {
     for (seed, delays) in (0..).zip(DELAYS.into_iter().flat_map(|delays| [delays; 2])) {
         let (servers, loses_power) = (3 + seed % 2 * 2, (seed + seed / 2) % 2 == 1);
