@@ -156,7 +156,9 @@ def test_undo_restores_more_than_fits_in_the_pod_twice(release):
         return random.Random(number).randbytes(500_000)
 
     count = 440
-    release.install("--set replicas=1,resources.requests.memory=384Mi,resources.limits.memory=384Mi")
+    memory = "resources.requests.memory=384Mi,resources.limits.memory=384Mi"
+    # The default capacity is less than half of the memory limit.
+    release.install(f"--set replicas=1,{memory},config.quorate.capacityBytes={240 << 20}")
     release.follow("Undo a mistake", 0)
     with release.client() as client:
         for number in range(count):
