@@ -23,8 +23,9 @@ def path_of(release, ordinal):
 
 def report(release, ready):
     """Reports the pods marked + as ready, and the rest as down."""
-    until("all pods exist", lambda: len(release.uids()) == len(ready))
-    before = ["+" if is_ready(pod) else "-" for pod in release.manifests()]
+    # One listing, because the controller may delete a pod between two.
+    pods = until("all pods exist", lambda: found if len(found := release.manifests()) == len(ready) else None)
+    before = ["+" if is_ready(pod) else "-" for pod in pods]
     # Only changes, and failures first: the controller may replace a pod as soon as another is ready.
     changes = [(mark == "+", ordinal) for ordinal, mark in enumerate(ready) if mark != before[ordinal]]
     for status, ordinal in sorted(changes):
