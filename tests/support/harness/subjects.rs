@@ -34,7 +34,7 @@ impl Settings {
 /// A server that is up and serving.
 ///
 /// With `QUORATE_INTEROP_SERVERS=3`, the server is one of an ensemble of three. With
-/// `QUORATE_INTEROP_KILLS=5`, its peers are killed and restarted in turn, one every five seconds. Apache
+/// `QUORATE_INTEROP_KILLS=5`, its peers are killed and restarted in turn, five seconds after all serve. Apache
 /// ZooKeeper's servers are never killed, because its clients would notice.
 #[derive(Debug)]
 pub struct Server {
@@ -187,7 +187,9 @@ fn keep(ensemble: &Mutex<Ensemble>, stopped: &Receiver<()>) {
         }
         let mut ensemble = lock(ensemble);
         ensemble.kill(other);
-        if let Err(error) = ensemble.spawn(other) {
+        // Until this server has caught up, the next kill would take the quorum away and disconnect the clients.
+        let restarted = ensemble.spawn(other);
+        if let Err(error) = restarted.and_then(|()| ensemble.wait_until_all_serve()) {
             eprintln!("a killed server does not start again: {error}");
         }
     }

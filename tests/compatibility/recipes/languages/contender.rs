@@ -74,6 +74,11 @@ impl Contender {
         self.expect(expected);
     }
 
+    /// The time since any contender for this lock last entered or left the critical section.
+    pub(super) fn lock_idle_time(&self) -> Duration {
+        self.referee.idle_time()
+    }
+
     /// Notifies the referee on behalf of a contender that was killed in the critical section.
     pub(super) fn has_died(&self) {
         self.referee.leave();

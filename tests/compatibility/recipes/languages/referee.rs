@@ -7,6 +7,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// One contender's view of a folder.
 #[derive(Clone, Debug)]
@@ -42,6 +43,12 @@ impl Referee {
             met.clear();
         }
         Ok(met)
+    }
+
+    /// The time since a contender last created or removed its file.
+    pub(super) fn idle_time(&self) -> Duration {
+        let changed = fs::metadata(&self.folder).unwrap().modified().unwrap();
+        changed.elapsed().unwrap_or_default()
     }
 
     /// Also of one that was killed, and cannot do it itself.

@@ -1,7 +1,9 @@
 //! Our lock and our election beside those of other languages, in the combinations that can hold.
 
-use super::contender::Contender;
-use super::{Stage, on_stage};
+use std::time::Instant;
+
+use super::contender::{Contender, STEP_LIMIT};
+use super::{POLL, Stage, on_stage};
 use crate::recipes::has_children;
 
 /// Each excludes each of its line.
@@ -191,12 +193,25 @@ fn ours_and_those_of_other_languages_exclude_each_other() {
     });
 }
 
+/// Checks the responses as they arrive: a contender that fails can keep its lock, and then blocks the others.
 fn all_go_rounds(contenders: &mut [Contender], count: usize) {
     for contender in contenders.iter() {
         contender.command(&format!("rounds {count}"));
     }
-    for contender in contenders {
-        contender.expect(&format!("done {count}"));
+    contenders.iter_mut().for_each(Contender::ready);
+    let (start, done) = (Instant::now(), format!("done {count}"));
+    let mut running: Vec<&mut Contender> = contenders.iter_mut().collect();
+    while !running.is_empty() {
+        running.retain_mut(|contender| {
+            let answer = contender.answer_so_far();
+            if let Some(answer) = &answer {
+                assert_eq!(*answer, done, "{}", contender.name);
+            }
+            let is_stuck = start.elapsed() > STEP_LIMIT && contender.lock_idle_time() > STEP_LIMIT;
+            assert!(!is_stuck, "{}'s lock is stuck", contender.name);
+            answer.is_none()
+        });
+        std::thread::sleep(POLL);
     }
 }
 
