@@ -24,8 +24,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[3]
 MODULE = "go.etcd.io/etcd/tests/v3@v3.7.5"
 TIMEOUT_S = 300
-# These need half of their own 15 s timeout on an idle machine, also with etcd, so nothing runs beside them.
-ALONE = {"TestCtlV3AuthFromKeyPerm"}
+# These need half or more of their own timeouts, also with etcd, so nothing runs beside them.
+ALONE = {"TestCtlV3AuthFromKeyPerm", "TestCtlV3AuthCertCNWithWithConcurrentOperation"}
 ISOLATED = [
     *("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"),
     # The shell stays as process 1, to reap the orphans of the test.
@@ -51,20 +51,17 @@ def read_list() -> list[Test]:
     return tests
 
 
-def build(sources: Path, package: str, work: Path) -> None:
-    binary = work / f"{package}.test"
-    if binary.exists():
-        return
+def build(sources: Path, package: str, work: Path, server_version: str) -> None:
+    """Some tests expect the server to have the version of their own binary, so the linker sets that version."""
     # The module's go.mod points to directories of etcd's repository. Without those lines, Go takes the releases.
     lines = (sources / "go.mod").read_text().splitlines(keepends=True)
     kept = (line for line in lines if "=> ../" not in line and not line.startswith("toolchain"))
     (work / "go.mod").write_text("".join(kept))
     (work / "go.sum").write_text((sources / "go.sum").read_text())
-    unfinished = binary.with_suffix(".new")
-    options = ["-c", "-vet=off", "-mod=mod", f"-modfile={work / 'go.mod'}", "-tags=e2e", "-ldflags=-s -w"]
-    command = ["go", "test", *options, "-o", str(unfinished), f"./{package}"]
+    linker = f"-ldflags=-s -w -X go.etcd.io/etcd/api/v3/version.Version={server_version}"
+    options = ["-c", "-vet=off", "-mod=mod", f"-modfile={work / 'go.mod'}", "-tags=e2e", linker]
+    command = ["go", "test", *options, "-o", str(work / f"{package}.test"), f"./{package}"]
     subprocess.run(command, cwd=sources, env={**os.environ, "GOWORK": "off"}, check=True)
-    unfinished.rename(binary)
 
 
 def run(test: Test, sources: Path, work: Path, programs: Path, logs: Path) -> str:
@@ -113,8 +110,6 @@ def main() -> int:
     for directory in (work, logs):
         directory.mkdir(parents=True, exist_ok=True)
     sources = Path(json.loads(subprocess.check_output(["go", "mod", "download", "-json", MODULE], cwd="/"))["Dir"])
-    for package in sorted({test.package for test in tests}):
-        build(sources, package, work)
     tools = Path(subprocess.check_output([HERE.parent / "install-etcd"], text=True).strip())
     server = tools / "etcd" if options.etcd else Path(os.environ.get("QUORATE_BIN", ROOT / "target/debug/quorate"))
     subprocess.run([*ISOLATED, "true"], check=True)
@@ -123,6 +118,10 @@ def main() -> int:
         programs = Path(temporary)
         for name, target in (("etcd", server), ("etcdctl", tools / "etcdctl"), ("etcdutl", tools / "etcdutl")):
             (programs / name).symlink_to(target.resolve(strict=True))
+        # The first line is "etcd Version: 3.7.5".
+        server_version = subprocess.check_output([programs / "etcd", "--version"], text=True).split()[2]
+        for package in sorted({test.package for test in tests}):
+            build(sources, package, work, server_version)
         alone = [test for test in tests if test.name in ALONE]
         concurrent = [test for test in tests if test.name not in ALONE]
         tests = alone + concurrent
