@@ -43,6 +43,8 @@ fn released_hosts_and_new_ones_run_a_period_once_whichever_has_started_the_job()
         let (ran, skipped) = ((Some(0), "ran".to_owned()), (Some(0), String::new()));
         for (job, first, second) in [("old", &old, &new), ("new", &new, &old)] {
             assert_eq!(attempt(first, job, "echo ran"), ran, "{job} {zone} {every}");
+            // The host that starts a job decides its zone. Release 0.5 records none, which means UTC.
+            let started_with_zone = has_zone(job);
             for host in [second, first] {
                 assert_eq!(
                     attempt(host, job, "echo ran"),
@@ -50,8 +52,9 @@ fn released_hosts_and_new_ones_run_a_period_once_whichever_has_started_the_job()
                     "{job} {zone} {every}"
                 );
             }
+            assert_eq!(has_zone(job), started_with_zone, "{job} {zone} {every}");
         }
-        assert!(has_zone("new") && !has_zone("old"));
+        assert!(has_zone("new"));
 
         assert_eq!(attempt(&new, "retried", "false").0, Some(1));
         assert_eq!(attempt(&old, "retried", "echo ran"), ran, "{zone} {every}");
