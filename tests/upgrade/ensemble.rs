@@ -51,10 +51,8 @@ fn join(programs: [Option<PathBuf>; 3]) {
     for (id, program) in (1..).zip(programs) {
         ensemble.launch(id).program = program;
     }
+    ensemble.bootstrap(&[1, 2]).unwrap();
     for id in [1, 2] {
-        if ensemble.launch(id).program.is_none() {
-            ensemble.bootstrap(&[id]).unwrap();
-        }
         ensemble.spawn(id).unwrap();
     }
     ensemble.wait_until_all_serve().unwrap();
@@ -158,6 +156,7 @@ fn until_offered(ensemble: &Ensemble, id: u64) {
 #[ignore = "CI tier: needs a released binary"]
 fn extended_writes_stay_available_through_an_upgrade_with_an_absent_member() {
     let mut ensemble = ensemble(3);
+    ensemble.bootstrap(&[1, 2]).unwrap();
     for id in [1, 2] {
         ensemble.launch(id).program = Some(released());
         ensemble.spawn(id).unwrap();
