@@ -362,9 +362,18 @@ def last_release_runs_in_a_fenced_directory_and_exports_it_to_zookeepers_user(la
         run(RELEASED, "export", server.target())
         owners = {it.stat().st_uid for it in [theirs, *theirs.iterdir()]}
         require(owners == {zookeeper}, f"the export of {server} belongs to {owners}")
-    for program in ORIGINAL, CURRENT:
-        switch(lab, servers, program)
-        lab.converge(servers)
+
+    def exported_zxid(server: Server) -> int:
+        [snapshot] = (server.data / "version-2").glob("snapshot.*")
+        return int(snapshot.suffix.removeprefix("."), 16)
+
+    # ZooKeeper exits if its snapshot is ahead of its leader, so the server that is furthest behind starts last.
+    behind, *majority = sorted(servers, key=exported_zxid)
+    switch(lab, majority, ORIGINAL)
+    switch(lab, [behind], ORIGINAL)
+    lab.converge(servers)
+    switch(lab, servers, CURRENT)
+    lab.converge(servers)
 
 
 @scenario
