@@ -1,7 +1,5 @@
 """The Debian package and the operator's guides, on hosts with systemd and real users."""
 
-import platform
-
 import artifacts
 import builds
 import pytest
@@ -10,8 +8,6 @@ from commands import ROOT
 
 def package(run, sources, binary, directory):
     variables = {"QUORATE_BIN": binary, "QUORATE_RELEASE_FILES": directory, "DPKG_DEB_COMPRESSOR_TYPE": "gzip"}
-    # The script of 0.5.1 fails if it finds a libgcc_s that belongs to no Debian package.
-    variables["LD_LIBRARY_PATH"] = f"/lib/{platform.machine()}-linux-gnu"
     run(sources / "packaging/release", "deb", **variables)
     [file] = directory.glob("*.deb")
     return file
