@@ -1,7 +1,7 @@
 //! The client crate against Apache ZooKeeper 3.8 and against Quorate: every test runs against both.
 //!
 //! With `QUORATE_INTEROP_SERVERS=3` against three servers each, with `QUORATE_INTEROP_KILLS=5` while
-//! one of Quorate's others is killed every five seconds. `QUORATE_CLIENT_SUBJECT=quorate` or `apache`
+//! one of Quorate's others is killed five seconds after all serve. `QUORATE_CLIENT_SUBJECT=quorate` or `apache`
 //! leaves one out.
 
 mod blocking;

@@ -1,7 +1,7 @@
 //! The recipes against Apache ZooKeeper 3.8 and against Quorate: every test runs against both.
 //!
 //! `QUORATE_INTEROP_SERVERS=3` uses three servers of each. `QUORATE_INTEROP_KILLS=5` kills one of
-//! the other Quorate servers every five seconds. `QUORATE_CLIENT_SUBJECT=quorate` or `apache`
+//! the other Quorate servers five seconds after all serve. `QUORATE_CLIENT_SUBJECT=quorate` or `apache`
 //! selects one product.
 
 /// Asserts that a result is the given error variant and meets the optional condition.
