@@ -1,4 +1,4 @@
-"""Rule 9: a program is adopted one instance at a time, with no option, beside a plain lock or the last release."""
+"""Rule 9: a program is adopted one instance at a time, with no option, beside a plain lock or a release."""
 
 import functools
 

@@ -122,7 +122,7 @@ class Cell:
     """One scenario with one implementation, on a path of its own."""
 
     def __init__(self, servers, admin, implementation, name, directory, released):
-        """`released` has the last release's checkout and binary."""
+        """`released` has a release's checkout and binary."""
         self.released = Path(released[0]), released[1]
         self.servers, self.admin, self.implementation, self.name = servers, admin, implementation, name
         self.path, self.directory = f"/conformance/{name}", directory / name

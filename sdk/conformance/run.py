@@ -11,7 +11,7 @@ from tests.support.fixtures import run_pytest
 PARSER = argparse.ArgumentParser(description=__doc__)
 PARSER.add_argument("filters", nargs="*", help="run only the cells whose names contain one of these")
 PARSER.add_argument("--zookeeper", action="store_true", help="use Apache ZooKeeper instead of Quorate")
-PARSER.add_argument("--released", nargs=2, metavar=("CHECKOUT", "BINARY"), required=True, help="the last release")
+PARSER.add_argument("--released", nargs=2, metavar=("CHECKOUT", "BINARY"), required=True, help="an earlier release")
 PARSER.add_argument("--jobs", type=int, default=40, help="how many cells run concurrently")
 
 if __name__ == "__main__":

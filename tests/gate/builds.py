@@ -7,9 +7,9 @@ from pathlib import Path
 
 from commands import ROOT, Runner, Word
 
-# The releases from which a rolling upgrade must work, oldest first.
+# The releases whose programs and rolling upgrade must work, oldest first. CI tests the oldest, the release check the last.
 RELEASES = (ROOT / "tests/gate/releases.txt").read_text().split()
-LAST_RELEASE = RELEASES[-1]
+OLDEST_RELEASE, LAST_RELEASE = RELEASES[0], RELEASES[-1]
 
 TARGET = ROOT / "target"
 # Selecting the whole workspace gives dependencies the same features everywhere, so they are compiled once.
@@ -71,10 +71,18 @@ def extract(run: Runner, commit: str, directory: Path) -> None:
     archive.unlink()
 
 
-def released_sources(run: Runner) -> Path:
-    """Returns a fresh copy of the last release's files."""
-    extract(run, LAST_RELEASE, sources := TARGET / "last-release")
+def released_sources(run: Runner, release: str) -> Path:
+    """Returns a fresh copy of a release's files."""
+    extract(run, release, sources := TARGET / "released-sources")
     return sources
+
+
+def released_programs(run: Runner, release: str) -> None:
+    """Builds a release's manual and examples with today's libraries. `sdk/check` runs its other pages."""
+    sources = released_sources(run, release)
+    run("tests/upgrade/released-programs", sources)
+    for language in ["python", "go", "java"]:
+        run("tests/billing/check", f"released_{language}", sources)
 
 
 def proofs(run: Runner) -> None:
@@ -100,15 +108,15 @@ def lock_drivers(run: Runner) -> None:
     run.environment["PYTHONPATH"] = str(ROOT / "sdk/python/src")
 
 
-def released_lock_drivers(run: Runner, profile: str = "dev") -> list[Word]:
-    """Builds the last release's drivers and CLI, and returns the option that names them."""
-    sources = released_sources(run)
+def released_lock_drivers(run: Runner, release: str, profile: str = "dev") -> list[Word]:
+    """Builds a release's drivers and CLI, and returns the option that names them."""
+    sources = released_sources(run, release)
     run(sources / "sdk/check", "drivers")
-    return ["--released", sources, released_binary(run, LAST_RELEASE, profile)]
+    return ["--released", sources, released_binary(run, release, profile)]
 
 
-def founding_peers(run: Runner) -> None:
-    run.environment["QUORATE_RELEASED"] = str(released_binary(run, LAST_RELEASE))
+def founding_peers(run: Runner, release: str = LAST_RELEASE) -> None:
+    run.environment["QUORATE_RELEASED"] = str(released_binary(run, release))
     run.environment["QUORATE_ETCD_TOOLS"] = run.output("tests/compatibility/etcd/install-etcd")
 
 

@@ -26,4 +26,5 @@ def test_dist_build(run):
 def test_availability_comparison(run, binary, arguments):
     """The last release's libraries and CLI meet the same faults as the current ones."""
     builds.lock_drivers(run)
-    run("sdk/conformance/availability.py --plain", *builds.released_lock_drivers(run, "dist"), *arguments)
+    released = builds.released_lock_drivers(run, builds.LAST_RELEASE, "dist")
+    run("sdk/conformance/availability.py --plain", *released, *arguments)

@@ -18,7 +18,7 @@ def test_sdk(run, binary):
 
 def test_conformance(run, binary, arguments):
     builds.lock_drivers(run)
-    run("sdk/conformance/run.py", *builds.released_lock_drivers(run), *arguments)
+    run("sdk/conformance/run.py", *builds.released_lock_drivers(run, builds.OLDEST_RELEASE), *arguments)
     if not arguments:
         # The longest session leaves the most margin on a busy machine.
         run("sdk/conformance/availability.py --timeout 40 frozen-leader")

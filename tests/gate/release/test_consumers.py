@@ -76,7 +76,7 @@ def test_billing(run, arguments):
 
 def test_conformance_zookeeper(run, arguments):
     builds.lock_drivers(run)
-    run("sdk/conformance/run.py --zookeeper", *builds.released_lock_drivers(run), *arguments)
+    run("sdk/conformance/run.py --zookeeper", *builds.released_lock_drivers(run, builds.LAST_RELEASE), *arguments)
 
 
 @pytest.mark.optimized

@@ -21,6 +21,11 @@ def test_upgrade_from(run, binary, release):
     run(f"{builds.NEXTEST} --test end_to_end -- --ignored upgrade::", QUORATE_RELEASED=released)
 
 
+def test_last_release_programs(run, binary):
+    builds.released_programs(run, builds.LAST_RELEASE)
+    run("sdk/check all", QUORATE_RELEASE=builds.LAST_RELEASE)
+
+
 @pytest.mark.optimized
 def test_founding_steps(run, binary):
     builds.founding_peers(run)
