@@ -119,8 +119,10 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.stop = None;
-        if let Some(keeper) = self.keeper.take() {
-            let _ = keeper.join();
+        if let Some(Err(panic)) = self.keeper.take().map(JoinHandle::join)
+            && !thread::panicking()
+        {
+            std::panic::resume_unwind(panic);
         }
     }
 }
@@ -174,6 +176,7 @@ fn start_the_rest(ensemble: &mut Ensemble) -> io::Result<()> {
 }
 
 /// Kills and restarts the peers in turn, if that is configured, until `stopped` disconnects.
+/// If one does not serve again, this panics, and so does dropping the [`Server`].
 fn keep(ensemble: &Mutex<Ensemble>, stopped: &Receiver<()>) {
     let is_ours = lock(ensemble).product() == Product::Quorate;
     let Some(seconds) = number("QUORATE_INTEROP_KILLS").filter(|_| is_ours && servers() > 1) else {
@@ -190,7 +193,7 @@ fn keep(ensemble: &Mutex<Ensemble>, stopped: &Receiver<()>) {
         // Until this server has caught up, the next kill would take the quorum away and disconnect the clients.
         let restarted = ensemble.spawn(other);
         if let Err(error) = restarted.and_then(|()| ensemble.wait_until_all_serve()) {
-            eprintln!("a killed server does not start again: {error}");
+            panic!("a killed server does not start again: {error}");
         }
     }
 }
