@@ -1,6 +1,7 @@
 """Upgrades of the chart and changes of its values, while a client holds a lock and writes."""
 
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -92,12 +93,14 @@ def test_adding_backup_claims_deletes_no_pod_while_another_is_missing(release):
 def test_a_release_of_the_last_chart_keeps_its_data_and_settings(release, flags):
     assert "QUORATE_RELEASED" in USER_ENVIRONMENT, "set QUORATE_RELEASED to the binary of the last release"
     source = f"{(ROOT / 'tests/gate/releases.txt').read_text().split()[-1]}:packaging/helm"
-    metadata = subprocess.check_output(["git", "show", f"{source}/quorate/Chart.yaml"], cwd=ROOT)
-    version = yaml.safe_load(metadata)["appVersion"]
+    archive = release.directory / "released.tar"
+    subprocess.run(["git", "archive", f"--output={archive}", source, "quorate"], cwd=ROOT, check=True)
+    shutil.unpack_archive(archive, release.directory / "released")
+    release.chart = release.directory / "released/quorate"
+    # The working tree can still have the release's version, so the released image gets its own tag.
+    metadata, version = release.chart / "Chart.yaml", "released"
+    metadata.write_text(yaml.safe_dump(yaml.safe_load(metadata.read_text()) | {"appVersion": version}))
     release.node.image.binaries[version] = USER_ENVIRONMENT["QUORATE_RELEASED"]
-    release.chart = release.directory / "released.tgz"
-    archive = ["git", "archive", f"--output={release.chart}", source, "quorate"]
-    subprocess.run(archive, cwd=ROOT, check=True)
     values = {
         "config": {"quorate.historyHours": 24, "snapCount": 1_000_000},
         "backup": {"enabled": True},
