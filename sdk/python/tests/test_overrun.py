@@ -108,6 +108,20 @@ def test_a_holder_that_resumes_from_a_pause_has_time_to_stop(start, client, path
     assert_succeeds(holder)
 
 
+def test_a_holder_that_kept_the_gil_beyond_its_session_exits_after_the_call(start, client, path):
+    holder = start("""
+        import ctypes
+        with Lock(client, path).hold():
+            print("started", flush=True)
+            ctypes.PyDLL(None).getchar()
+            time.sleep(300)
+    """)
+    await_start(holder)
+    wait_for_children(client, path, 0)
+    print(file=holder.stdin, flush=True)
+    assert holder.wait(LIMIT_S) == 123 and path in holder.stderr.read()
+
+
 def test_a_slow_clean_up_is_no_overrun_while_the_lock_is_held(start, client, path):
     holder = start("""
         def lead(term):
