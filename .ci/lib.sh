@@ -2,7 +2,7 @@
 # Shared by the scripts in this directory: the environment, and how the suites share the processors.
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
-export PATH="$PWD/target/ci-python/bin:$PWD/target/nextest/bin:${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
+export PATH="$PWD/target/ci-python/bin:$PWD/target/nextest/bin:$PWD/target/cargo-deny/bin:${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 
 # rustup downloads the toolchain in rust-toolchain.toml unless it is installed under that exact name. Where `stable`
 # is the same version, use it instead: a machine that reaches only package registries cannot download toolchains.

@@ -77,7 +77,7 @@ jobs:
           key: ${{ matrix.part }}-${{ hashFiles('.ci/*', 'tests/gate/builds.py', 'rust-toolchain.toml', '**/pom.xml', '**/go.sum') }}
           restore-keys: ${{ matrix.part }}-
       # The Rust cache prunes the files that it does not know, so these must be installed from scratch.
-      - run: rm -rf target/{actionlint,billing,c-lock,ci-python,nextest,planted*,sdk}
+      - run: rm -rf target/{actionlint,billing,c-lock,cargo-deny,ci-python,nextest,planted*,sdk}
       - run: .ci/run ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4

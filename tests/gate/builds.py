@@ -7,7 +7,7 @@ from pathlib import Path
 
 from commands import ROOT, Runner, Word
 
-# The releases whose programs and rolling upgrade must work, oldest first. CI tests the oldest, the release check the last.
+# The releases whose programs and rolling upgrade must work, oldest first. CI tests only the oldest.
 RELEASES = (ROOT / "tests/gate/releases.txt").read_text().split()
 OLDEST_RELEASE, LAST_RELEASE = RELEASES[0], RELEASES[-1]
 
@@ -15,6 +15,8 @@ TARGET = ROOT / "target"
 # Selecting the whole workspace gives dependencies the same features everywhere, so they are compiled once.
 CARGO_TEST = "cargo test --workspace --locked --no-fail-fast"
 NEXTEST = "cargo nextest run --workspace --locked"
+# These end-to-end tests fill servers with data, which takes a debug build too long for CI. The release check runs them.
+SLOW_MEMORY_TESTS = [f"memory::{it}::" for it in ["backstop", "capacity", "charges", "operations"]]
 PROOF_BUILD = "build --profile proof --package quorate-proof --package quorate-sim"
 
 
@@ -75,14 +77,6 @@ def released_sources(run: Runner, release: str) -> Path:
     """Returns a fresh copy of a release's files."""
     extract(run, release, sources := TARGET / "released-sources")
     return sources
-
-
-def released_programs(run: Runner, release: str) -> None:
-    """Builds a release's manual and examples with today's libraries. `sdk/check` runs its other pages."""
-    sources = released_sources(run, release)
-    run("tests/upgrade/released-programs", sources)
-    for language in ["python", "go", "java"]:
-        run("tests/billing/check", f"released_{language}", sources)
 
 
 def proofs(run: Runner) -> None:

@@ -10,9 +10,6 @@ from tests.support.fixtures import run_pytest
 
 PARSER = argparse.ArgumentParser(description=__doc__)
 PARSER.add_argument("pictures", nargs="?", metavar="DIR", help="save screenshots; the manual's are in docs/console")
-PARSER.add_argument(
-    "--smoke", action="store_true", help="only open the main views and run the quick journeys, as CI does"
-)
 PARSER.add_argument("--large", action="store_true", help="measure each view with a million znodes, 10,000 contenders")
 
 if __name__ == "__main__":

@@ -439,10 +439,9 @@ def test_console(pytestconfig: pytest.Config, tmp_path: Path, cleanup: contextli
             measure(page, scene)
             return take_pictures(page, options.pictures)
         look(page, scene)
-        if not options.smoke:
-            behind_a_prefix(context)
-            take_pictures(page, options.pictures)
-            change_the_tree(page, scene)
-            change_who_holds(page, scene)
-            change_the_ensemble(page, scene, options.pictures)
+        behind_a_prefix(context)
+        take_pictures(page, options.pictures)
+        change_the_tree(page, scene)
+        change_who_holds(page, scene)
+        change_the_ensemble(page, scene, options.pictures)
         assert faults == [], faults

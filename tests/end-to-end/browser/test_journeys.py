@@ -1,6 +1,6 @@
 """Undoes mistakes, edits and searches in Chromium as a person would, and judges by the data.
 
-One server runs for all tests. The test of a reverse proxy requires nginx and openssl, and `--smoke` omits it.
+One server runs for all tests. The test of a reverse proxy requires nginx and openssl.
 """
 
 import gzip
@@ -23,10 +23,8 @@ from kazoo.client import KazooClient
 from kazoo.protocol.states import EventType, WatchedEvent
 from kazoo.security import make_acl
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
-from run import PARSER
 from test_console import confirm, press, shows
 
-from tests.support.fixtures import suite_options
 from tests.support.product import ENVIRONMENT, QUORATE, free_port, spawn
 
 
@@ -110,12 +108,6 @@ def page(browser: Browser, site: Site) -> Iterator[Page]:
         page.goto(f"login?key={site.key()}")
         yield page
         assert faults == []
-
-
-@pytest.fixture
-def not_in_smoke(pytestconfig: pytest.Config) -> None:
-    if suite_options(pytestconfig, PARSER).smoke:
-        pytest.skip("not part of --smoke")
 
 
 def rows(page: Page) -> Locator:
@@ -462,7 +454,6 @@ def test_a_page_keeps_its_view_while_its_server_is_stopped(page: Page, tmp_path:
     shows(page, "Your login has expired")
 
 
-@pytest.mark.usefixtures("not_in_smoke")
 def test_undo_behind_nginx_with_tls_on_the_admin_port(page: Page, tmp_path: Path, cleanup: ExitStack) -> None:
     key, certificate, both = (tmp_path / f"{name}.pem" for name in ("key", "certificate", "both"))
     request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost"

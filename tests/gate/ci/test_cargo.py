@@ -1,6 +1,8 @@
 """The Rust tests that need no third-party client or server."""
 
-from builds import CARGO_TEST, NEXTEST, selected_tests
+from builds import CARGO_TEST, NEXTEST, SLOW_MEMORY_TESTS, selected_tests
+
+SKIP_SLOW = " ".join(f"--skip {it}" for it in SLOW_MEMORY_TESTS)
 
 
 def test_build(run):
@@ -13,7 +15,7 @@ def test_readme(run):
 
 
 def test_end_to_end(run, binary):
-    run(f"{NEXTEST} --test end_to_end")
+    run(f"{NEXTEST} --test end_to_end -- {SKIP_SLOW}")
 
 
 def test_seeded(run):
@@ -22,6 +24,7 @@ def test_seeded(run):
 
 
 def test_privileged(run, binary):
-    """The tests that are marked "CI tier", except the upgrade tests."""
-    run(f"{NEXTEST} --test end_to_end -- --ignored --skip upgrade:: --skip memory::life:: --skip memory::cgroup_v2::")
+    """The tests that are marked "CI tier", except those that other suites run."""
+    elsewhere = f"--skip upgrade:: --skip memory::life:: --skip memory::cgroup_v2:: {SKIP_SLOW}"
+    run(f"{NEXTEST} --test end_to_end -- --ignored {elsewhere}")
     selected_tests(run, "--tests -- --ignored ci_tier::")

@@ -1,15 +1,12 @@
-"""Third-party clients and servers, the console and the lock libraries."""
+"""Third-party clients and servers, and the lock libraries."""
 
 import builds
 
 
 def test_compatibility(run, binary):
+    """The suite `release-compatibility` also runs the skipped modules."""
     # These tests share JVMs within one process, so they do not fit nextest.
-    run(f"{builds.CARGO_TEST} --test compatibility")
-
-
-def test_browser_smoke(run, binary):
-    run("tests/end-to-end/browser/run.py --smoke")
+    run(f"{builds.CARGO_TEST} --test compatibility -- --skip migration:: --skip monitoring:: --skip zookeeper_files::")
 
 
 def test_sdk(run, binary):

@@ -15,10 +15,6 @@ def test_upgrade(run, binary, arguments):
     run(f"{builds.NEXTEST} --test end_to_end -- --ignored upgrade::", QUORATE_RELEASED=released)
 
 
-def test_released_programs(run):
-    builds.released_programs(run, builds.OLDEST_RELEASE)
-
-
 def test_founding(run, binary, arguments):
     builds.founding_peers(run, builds.OLDEST_RELEASE)
     run("python3 -m tests.crash.founding", *arguments or ["--ci"])

@@ -21,9 +21,14 @@ def test_upgrade_from(run, binary, release):
     run(f"{builds.NEXTEST} --test end_to_end -- --ignored upgrade::", QUORATE_RELEASED=released)
 
 
-def test_last_release_programs(run, binary):
-    builds.released_programs(run, builds.LAST_RELEASE)
-    run("sdk/check all", QUORATE_RELEASE=builds.LAST_RELEASE)
+@pytest.mark.parametrize("release", builds.RELEASES, ids="programs-{}".format)
+def test_released_programs(run, binary, release):
+    """A release's manual and examples, with today's libraries."""
+    sources = builds.released_sources(run, release)
+    run("tests/upgrade/released-programs", sources)
+    for language in ["python", "go", "java"]:
+        run("tests/billing/check", f"released_{language}", sources)
+    run("sdk/check all", QUORATE_RELEASE=release)
 
 
 @pytest.mark.optimized
