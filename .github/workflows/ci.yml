@@ -62,7 +62,7 @@ jobs:
           echo /opt/python/bin >>"$GITHUB_PATH"
       # The image lacks rustfmt and clippy.
       - run: rustup toolchain install
-      # Compiled dependencies and cargo's tools.
+      # Compiled dependencies.
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part }}

@@ -171,7 +171,7 @@ def first_start(entry_point: str, size: int, victim: int) -> Trial:
 
 
 def left_by_release(entry_point: str, size: int, victim: int, not_upgraded: Sequence[int]) -> Trial:
-    """All servers of the last release are killed when one reaches a step. Some are upgraded first, the others later."""
+    """All servers of a release are killed when one reaches a step. Some are upgraded first, the others later."""
 
     def use(program: Path, servers: Sequence[Server]) -> None:
         for server in servers:

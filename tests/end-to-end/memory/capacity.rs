@@ -34,7 +34,7 @@ fn assert_too_small(scene: &mut Contained, id: u64) {
 }
 
 #[test]
-#[ignore = "CI tier: needs a memory cgroup"]
+#[ignore = "release check: needs a memory cgroup"]
 fn the_smallest_voter_sets_the_capacity_while_it_is_down_and_growth_resumes_after_deletes() {
     let mut scene = Contained::start(&[LIMIT_BYTES, LIMIT_BYTES, SMALL_LIMIT_BYTES], &[]);
     scene.until_metric(1, CAPACITY, |bytes| bytes == SMALL_BYTES);
@@ -62,7 +62,7 @@ fn the_smallest_voter_sets_the_capacity_while_it_is_down_and_growth_resumes_afte
 }
 
 #[test]
-#[ignore = "CI tier: needs a memory cgroup"]
+#[ignore = "release check: needs a memory cgroup"]
 fn a_limit_that_is_lowered_below_the_data_stops_growth_but_not_locks() {
     let mut scene = Contained::start(&[LIMIT_BYTES; 3], &[]);
     let mut session = scene.session(1);
@@ -86,7 +86,7 @@ fn a_limit_that_is_lowered_below_the_data_stops_growth_but_not_locks() {
 }
 
 #[test]
-#[ignore = "CI tier: needs a memory cgroup"]
+#[ignore = "release check: needs a memory cgroup"]
 fn data_from_before_the_capacity_keeps_growing_until_it_has_fitted_once() {
     let mut scene = Contained::start(&[LIMIT_BYTES / 2], &[UNLIMITED]);
     let count = store_mib(&mut scene.session(1), 55);
@@ -103,7 +103,7 @@ fn data_from_before_the_capacity_keeps_growing_until_it_has_fitted_once() {
 }
 
 #[test]
-#[ignore = "CI tier: needs a memory cgroup"]
+#[ignore = "release check: needs a memory cgroup"]
 fn a_server_that_is_too_small_for_the_log_or_the_snapshot_fails_alone() {
     let limits = [LIMIT_BYTES, LIMIT_BYTES, SMALL_LIMIT_BYTES];
     let mut scene = Contained::start(&limits, &[UNLIMITED, ("snapCount", "1000")]);
@@ -127,7 +127,7 @@ fn a_server_that_is_too_small_for_the_log_or_the_snapshot_fails_alone() {
 }
 
 #[test]
-#[ignore = "CI tier: needs a memory cgroup"]
+#[ignore = "release check: needs a memory cgroup"]
 fn watches_leave_room_for_the_data_to_reach_its_capacity() {
     let mut scene = Contained::start(&[LIMIT_BYTES / 2; 3], &[]);
     let _watchers = [2, 3].map(|id| scene.watcher(id, 90 * MIB));
@@ -140,7 +140,7 @@ fn watches_leave_room_for_the_data_to_reach_its_capacity() {
 }
 
 #[test]
-#[ignore = "CI tier: needs a memory cgroup"]
+#[ignore = "release check: needs a memory cgroup"]
 fn sessions_count_toward_the_share_but_a_flood_of_watches_leaves_room_for_them() {
     let scene = Contained::start(&[SMALL_LIMIT_BYTES], &[]);
     let _watcher = scene.watcher(1, 60 * MIB);
@@ -150,7 +150,7 @@ fn sessions_count_toward_the_share_but_a_flood_of_watches_leaves_room_for_them()
 }
 
 #[test]
-#[ignore = "CI tier: needs a memory cgroup"]
+#[ignore = "release check: needs a memory cgroup"]
 fn overwrites_that_enlarge_records_leave_room_for_locks() {
     // The records of these values move into the next size class when they are first modified.
     const BYTES: usize = 1_000;
