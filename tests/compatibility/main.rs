@@ -1,7 +1,6 @@
 //! Tests that compare Quorate with Apache ZooKeeper and etcd, or that use third-party clients and tools.
 //!
-//! `cargo test --workspace` does not run this binary, and a missing program is a failure. CI runs it, except for
-//! `migration`, `monitoring` and `zookeeper_files`, which only the release check runs.
+//! This binary belongs to the CI tier: `cargo test --workspace` does not run it, and a missing program is a failure.
 
 mod cli;
 mod client;

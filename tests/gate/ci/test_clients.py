@@ -4,9 +4,8 @@ import builds
 
 
 def test_compatibility(run, binary):
-    """The suite `release-compatibility` also runs the skipped modules."""
     # These tests share JVMs within one process, so they do not fit nextest.
-    run(f"{builds.CARGO_TEST} --test compatibility -- --skip migration:: --skip monitoring:: --skip zookeeper_files::")
+    run(f"{builds.CARGO_TEST} --test compatibility")
 
 
 def test_sdk(run, binary):
