@@ -114,7 +114,7 @@ def test_a_holder_that_kept_the_gil_beyond_its_session_exits_after_the_call(star
         with Lock(client, path).hold():
             print("started", flush=True)
             ctypes.PyDLL(None).getchar()
-            time.sleep(300)
+            sys.stdin.read()
     """)
     await_start(holder)
     wait_for_children(client, path, 0)
