@@ -173,7 +173,7 @@ impl Scope {
                 _ => Err(PolicyError::User),
             },
             "prefix" if name.starts_with("etcd:") => Err(PolicyError::Namespace),
-            "path" if name.ends_with('*') => Err(PolicyError::Wildcard),
+            "path" if name.trim_end_matches('/').ends_with('*') => Err(PolicyError::Wildcard),
             "prefix" => Ok(Self::Prefix(name.to_owned())),
             "address" => network(name).ok_or_else(|| PolicyError::Address(name.to_owned())),
             "path" if name.starts_with('/') && !name.contains("//") => {

@@ -80,6 +80,7 @@ fn spellings_of_one_scope_are_equal_and_invalid_ones_are_rejected() {
         ("path", "a"),
         ("path", "/a//b"),
         ("path", "/a/*"),
+        ("path", "/a/*/"),
         ("prefix", "etcd:/a"),
         ("user", ""),
         ("user", "ann"),
