@@ -37,6 +37,9 @@ macro_rules! say {
 
 mod allocator;
 mod commands;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod help;
 mod jvm_flags;
 mod logging;

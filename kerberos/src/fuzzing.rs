@@ -3,6 +3,8 @@
 //! A fuzzer cannot guess a MAC, so the target can also encrypt its input with the right key. That reaches the decoders
 //! of tickets and authenticators, whose plaintext any principal of the realm, or its KDC, chooses.
 
+pub mod replies;
+
 use std::time::Duration;
 
 use crate::crypto::{Etype, Key};

@@ -236,6 +236,22 @@ fn preauthentication_types(reply: &[u8]) -> Option<Vec<Etype>> {
     Some(etypes.collect())
 }
 
+/// Decodes `reply` as the answer to a request of `client` for `service`.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzzing(
+    (client, service, nonce): (&Principal, &Principal, u32),
+    key: &Key,
+    reply: &[u8],
+) -> Result<Ticket, TicketError> {
+    drop(preauthentication_types(reply));
+    let request = Request {
+        client,
+        service,
+        nonce,
+    };
+    request.ticket_in(reply, tag::TGS_REP, [key], usage::TGS_REP)
+}
+
 /// `kdc` is a host with an optional port, as in `krb5.conf`.
 fn send(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
     let kdc = kdc.trim_start_matches("tcp/");

@@ -16,6 +16,8 @@ mod ending;
 mod ensemble;
 mod etcd;
 mod failure;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 pub(crate) mod import;
 mod lock;
 mod output;

@@ -97,6 +97,12 @@ fn parse(query: &Query) -> Result<(String, Option<Moment>, bool, Values), String
     }
 }
 
+/// Returns true if `query` is a valid request.
+#[cfg(feature = "fuzzing")]
+pub(super) fn fuzzing(query: &Query) -> bool {
+    parse(query).is_ok()
+}
+
 pub(super) async fn accept(shared: &Shared, server: Arc<Node>, query: &Query) -> Outcome {
     let (top, moment, reads_archive, values) = match parse(query) {
         Ok(parsed) => parsed,

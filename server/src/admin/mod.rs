@@ -20,6 +20,9 @@ mod answers;
 mod backup;
 #[cfg(feature = "http")]
 mod commands;
+#[cfg(all(feature = "http", feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzzing;
 #[cfg(feature = "http")]
 pub mod handle;
 #[cfg(feature = "http")]

@@ -186,3 +186,10 @@ fn load(
     }));
     FullConfig::load(None, &overrides).or_fail(Exit::Usage)
 }
+
+/// Returns true if `text` is a URL that etcd's flags accept.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzzing(text: &str) -> bool {
+    let url = settings::Url::parse(text);
+    url.map(|url| (url.peer_address(), url.to_string())).is_ok()
+}

@@ -5,6 +5,8 @@ mod clients;
 mod connections;
 mod digests;
 mod enforcement;
+#[cfg(feature = "fuzzing")]
+pub(super) mod fuzzing;
 pub(super) mod glance;
 pub(super) mod health;
 mod lag;

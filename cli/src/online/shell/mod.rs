@@ -130,3 +130,9 @@ impl Script {
         }
     }
 }
+
+/// Returns true if `words`, which must not be empty, are a valid line.
+#[cfg(feature = "fuzzing")]
+pub(super) fn fuzzing(words: Vec<String>) -> bool {
+    zkcli::understand(words).is_ok()
+}

@@ -52,6 +52,9 @@ fn main() {
     for (name, seed) in quorate_kerberos::fuzzing::seeds() {
         save("kerberos_login", name, None, &seed);
     }
+    for (name, seed) in quorate_kerberos::fuzzing::replies::seeds() {
+        save("kerberos_reply", name, None, &seed);
+    }
 }
 
 fn save_certificates() {

@@ -15,11 +15,27 @@ pub fn kerberos_login(input: &[u8]) -> bool {
         // The magic numbers of a wrap token and of a keytab.
         3 => bytes.starts_with(&[5, 4]),
         4 => bytes.starts_with(&[5, 2]),
-        // One element of ASN.1's application class.
-        _ => Reader::new(bytes)
-            .element()
-            .is_ok_and(|it| it.tag >> 5 == 3 && it.whole == bytes),
+        _ => is_message(bytes),
     }
+}
+
+/// See [`quorate_kerberos::fuzzing::replies::reply`].
+pub fn kerberos_reply(input: &[u8]) -> bool {
+    quorate_kerberos::fuzzing::replies::reply(input);
+    let [part, _, bytes @ ..] = input else {
+        return false;
+    };
+    match part % 5 {
+        // The magic number of a wrap token.
+        4 => bytes.starts_with(&[5, 4]),
+        _ => is_message(bytes),
+    }
+}
+
+/// Returns true if `bytes` are one element of ASN.1's application class.
+fn is_message(bytes: &[u8]) -> bool {
+    let element = Reader::new(bytes).element();
+    element.is_ok_and(|it| it.tag >> 5 == 3 && it.whole == bytes)
 }
 
 /// A credential cache. The configuration is empty, so there is no KDC to contact.

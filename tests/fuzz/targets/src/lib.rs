@@ -4,9 +4,11 @@
 //! The fuzzer's binaries in the folder above call them, and so does the test in `tests`, which needs
 //! no fuzzer. No target's result depends on earlier inputs.
 
+pub mod admin;
 pub mod authentication;
 pub mod certificates;
 mod chunks;
+pub mod cli;
 pub mod client;
 pub mod client_port;
 pub mod config;
@@ -45,7 +47,7 @@ const OPEN_TO_ALL: bool = true;
 const INSIDE: bool = false;
 
 /// All targets, those that matter most first.
-pub const ALL: [Target; 32] = [
+pub const ALL: [Target; 40] = [
     target("frame_stream", client_port::frame_stream, OPEN_TO_ALL, 128),
     target("handshake", client_port::handshake, OPEN_TO_ALL, 96),
     target("jute_request", client_port::jute_request, OPEN_TO_ALL, 192),
@@ -103,6 +105,14 @@ pub const ALL: [Target; 32] = [
         INSIDE,
         2048,
     ),
+    target("kerberos_reply", kerberos::kerberos_reply, INSIDE, 384),
+    target("lock_znodes", admin::lock_znodes, INSIDE, 768),
+    target("admin_query", admin::admin_query, INSIDE, 128),
+    target("cli_value", cli::cli_value, INSIDE, 96),
+    target("shell_line", cli::shell_line, INSIDE, 96),
+    target("server_output", cli::server_output, INSIDE, 512),
+    target("tree_export", cli::tree_export, INSIDE, 768),
+    target("session_ticket", cli::session_ticket, INSIDE, 96),
 ];
 
 const fn target(

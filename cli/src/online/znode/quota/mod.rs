@@ -381,3 +381,11 @@ async fn remove(
     }
     Ok(())
 }
+
+/// Returns true if `text` sets a limit. The limits must survive a round trip.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzzing(text: &str) -> bool {
+    let limits = Limits::parse(text.as_bytes());
+    assert_eq!(Limits::parse(limits.to_string().as_bytes()), limits);
+    limits != Limits::default()
+}
