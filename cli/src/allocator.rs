@@ -12,7 +12,7 @@ use quorate_server::system::memory::release_free_pages_with;
 use crate::platform::{allow_huge_pages, huge_pages_are_allowed};
 
 /// Commands are allocated on one thread and freed on another, which is slow with the system
-/// allocator. Fuzzer binaries keep that one, because sanitizers observe only its allocations.
+/// allocator. Fuzzer binaries keep the system allocator, because sanitizers observe only its allocations.
 #[cfg(not(fuzzing))]
 #[global_allocator]
 static ALLOCATOR: quorate_allocator::MiMalloc = quorate_allocator::MiMalloc;

@@ -1,6 +1,8 @@
 //! The fuzz targets for the text that commands read. Each returns true if it accepted its input.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use clap::{Arg, Command};
@@ -8,9 +10,10 @@ use parking_lot::Mutex;
 
 pub use crate::online::fuzzing::{server_output, shell_line};
 use crate::shared::lines::{Line, Reader, acl_text, parse_acl};
+use crate::shared::users::User;
 
 /// Parses `NAME=VALUE` as the value of every argument that is called `NAME` in any command. The names `acl-entries`,
-/// `stored-quota` and `etcd-url` select parsers that run after clap.
+/// `glob`, `stored-quota` and `etcd-url` select parsers that run after clap.
 pub fn value(text: &str) -> bool {
     static PARSERS: LazyLock<Mutex<BTreeMap<String, Vec<Command>>>> = LazyLock::new(|| {
         let mut parsers = BTreeMap::new();
@@ -20,6 +23,7 @@ pub fn value(text: &str) -> bool {
     match text.split_once('=') {
         None => false,
         Some(("acl-entries", value)) => crate::online::fuzzing::acl_entries(value),
+        Some(("glob", value)) => crate::online::fuzzing::glob(value),
         Some(("stored-quota", value)) => crate::online::fuzzing::stored_quota(value),
         Some(("etcd-url", value)) => crate::commands::etcd::fuzzing(value),
         Some((name, value)) => {
@@ -33,8 +37,18 @@ pub fn value(text: &str) -> bool {
 
 /// Wraps the value parser of each argument in a command of its own, because clap has no other way to call one.
 fn collect_parsers(command: &Command, parsers: &mut BTreeMap<String, Vec<Command>>) {
+    // Strings and paths accept any text. A user's name is looked up on the host.
+    let skipped = [
+        TypeId::of::<String>(),
+        TypeId::of::<PathBuf>(),
+        TypeId::of::<User>(),
+    ];
     for argument in command.get_arguments() {
-        let value = Arg::new("value").value_parser(argument.get_value_parser().clone());
+        let parser = argument.get_value_parser();
+        if skipped.iter().any(|it| parser.type_id() == *it) || parser.possible_values().is_some() {
+            continue;
+        }
+        let value = Arg::new("value").value_parser(parser.clone());
         let parser = Command::new("fuzz").no_binary_name(true).arg(value);
         let name = argument.get_id().to_string();
         parsers.entry(name).or_default().push(parser);

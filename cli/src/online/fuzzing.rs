@@ -1,5 +1,6 @@
 //! The parts of [`crate::fuzzing`] that need the client commands' private parsers.
 
+pub(crate) use super::browse::fuzzing as glob;
 pub use super::cluster::fuzzing::server_output;
 pub(crate) use super::znode::quota::fuzzing as stored_quota;
 use super::{shell, znode};

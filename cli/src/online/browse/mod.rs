@@ -24,3 +24,9 @@ pub(super) use self::contents::Contents;
 pub(super) use self::walk::{Walk, Znode, name};
 pub(crate) use self::walk::{below, is_system, relative};
 pub(super) use self::words::parse_size;
+
+/// Returns true if `text` is a valid pattern for names.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn fuzzing(text: &str) -> bool {
+    pattern::glob(text).is_ok()
+}

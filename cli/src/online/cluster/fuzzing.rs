@@ -1,10 +1,10 @@
 //! The fuzz target for a server's responses to four-letter words, and for its list of members.
 
-use super::connections::connections;
+use super::connections::{connections, sessions, watches};
 use super::member::{Member, members};
 use super::words::{Answer, Said};
 
-/// Reads `text` as the response to every word, and returns true if a field was found in it.
+/// Reads `text` as the response to each word that the CLI parses, and returns true if a field was found in it.
 ///
 /// # Panics
 ///
@@ -22,6 +22,8 @@ pub fn server_output(text: &str) -> bool {
     [
         !members.is_empty(),
         connections(text).iter().any(|it| !it.machine().is_empty()),
+        !sessions(text).is_empty(),
+        watches(text).iter().any(|(_, count)| *count > 0),
         said.zxid().is_some(),
         said.latency_ms().is_some(),
         said.version().is_some(),
