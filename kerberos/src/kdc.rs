@@ -236,7 +236,7 @@ fn preauthentication_types(reply: &[u8]) -> Option<Vec<Etype>> {
     Some(etypes.collect())
 }
 
-/// Decodes `reply` as the answer to a request of `client` for `service`.
+/// Decodes `reply` as the response to `client`'s request for `service`.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn fuzzing(
     (client, service, nonce): (&Principal, &Principal, u32),
