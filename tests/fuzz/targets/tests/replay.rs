@@ -100,6 +100,17 @@ fn input_without_a_header_counts_for_no_target() {
     assert!(counting.is_empty(), "{counting:?}");
 }
 
+#[test]
+fn cli_value_runs_the_value_parsers_but_accepts_no_plain_text_or_user() {
+    let counts = |text: &str| quorate_fuzz_targets::cli::cli_value(text.as_bytes());
+    for text in ["grace=5s", "at=10m ago", "bytes=10k", "count=-1"] {
+        assert!(counts(text), "{text}");
+    }
+    for text in ["grace=soon", "path=/a", "user=0:0"] {
+        assert!(!counts(text), "{text}");
+    }
+}
+
 /// A short fuzzing campaign, with random instead of coverage-guided mutation. A target that counts none of its inputs has
 /// fallen behind its format.
 #[test]
