@@ -13,7 +13,7 @@ x-environment: &environment
   ZOO_CFG_EXTRA: db.autocreate=false
 
 x-server: &server
-  image: ${QUORATE_IMAGE:-quorate:0.6.1}
+  image: ${QUORATE_IMAGE:-quorate:0.7.0}
   restart: unless-stopped
   stop_grace_period: 60s
   healthcheck:

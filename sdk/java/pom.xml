@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.quorate</groupId>
   <artifactId>quorate-locks</artifactId>
-  <version>0.6.1</version>
+  <version>0.7.0</version>
   <description>Locks, periodic jobs and leader election that stop their work, for Curator, on Quorate and Apache ZooKeeper</description>
   <licenses>
     <license>

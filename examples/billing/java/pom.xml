@@ -19,7 +19,7 @@
     <dependency>
       <groupId>io.quorate</groupId>
       <artifactId>quorate-locks</artifactId>
-      <version>0.6.1</version>
+      <version>0.7.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
