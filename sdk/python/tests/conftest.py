@@ -33,7 +33,10 @@ def connect(ensemble):
 
 @pytest.fixture
 def dial(monkeypatch):
-    """Calls the library's `connect` with only the given QUORATE_ variables, named without that prefix."""
+    """Calls the library's `connect` with only the given QUORATE_ variables, named without that prefix.
+
+    `timeout=None` selects the library's default.
+    """
     clients = []
 
     def dial(servers=None, variables=None, **options):
@@ -42,7 +45,8 @@ def dial(monkeypatch):
                 monkeypatch.delenv(name)
         for name, value in (variables or {}).items():
             monkeypatch.setenv(f"QUORATE_{name.upper()}", str(value))
-        clients.append(quorate_locks.connect(servers, **{"timeout": 40, **options}))
+        options = {name: value for name, value in {"timeout": 40, **options}.items() if value is not None}
+        clients.append(quorate_locks.connect(servers, **options))
         return clients[-1]
 
     yield dial

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from kazoo.client import KazooClient
-from kazoo.exceptions import NoAuthError
+from kazoo.exceptions import ConnectionClosedError, NoAuthError
 from kazoo.security import make_acl, make_digest_acl
 from quorate_locks import InvalidSettings, Lock, Unavailable
 from quorate_locks._runtime import Runtime
@@ -67,9 +67,48 @@ def test_the_argument_takes_precedence_over_the_variable(dial, ensemble, refusin
     assert take(Lock(dial(ensemble.connect, {"server": refusing}), path))
 
 
-def test_an_outage_names_the_servers_and_the_cause(dial, refusing):
+def test_an_outage_names_the_servers_and_the_cause(dial, refusing, caplog):
+    dial(refusing, timeout=0.5)
+    assert "refused" in logged(caplog, refusing)[0]
     with pytest.raises(Unavailable, match=f"{refusing}.*refused"):
-        dial(refusing, timeout=0.5)
+        dial(refusing, timeout=LIMIT_S, connection_retry={"max_tries": 1})
+
+
+def test_a_client_from_an_outage_connects_once_its_name_resolves(dial, ensemble, monkeypatch, path, spawn):
+    resolve, has_name = socket.getaddrinfo, threading.Event()
+
+    def getaddrinfo(host, port, *arguments, **options):
+        if not has_name.is_set():
+            raise socket.gaierror(socket.EAI_NONAME, "unknown")
+        return resolve(*ensemble.connect.split(":"), *arguments, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    client = dial("ensemble.test", timeout=0.5)
+    waiter = spawn(take, Lock(client, path))
+    wait_until(lambda: Runtime.of(client, path).tenures or waiter.done())
+    has_name.set()
+    assert waiter.result(LIMIT_S)
+
+
+def test_a_wait_without_a_limit_logs_the_outage_once(dial, ensemble, path, spawn, caplog):
+    link = ensemble.link()
+    lock = Lock(dial(link.connect, timeout=4), path)
+    take(lock)
+    link.cut()
+    waiter = spawn(take, lock)
+    with pytest.raises(Unavailable):
+        take(lock, 0)
+    wait_until(lambda: logged(caplog, path))
+    link.heal()
+    assert waiter.result(LIMIT_S) and len(logged(caplog, path)) == 1
+
+
+def test_a_login_that_is_rejected_after_an_outage_fails_the_calls(dial, secured, refusing, path, caplog):
+    client = dial(refusing, {"auth": "sasl:worker:wrong"}, timeout=0.5)
+    client.set_hosts(secured.plain)
+    with pytest.raises(ConnectionClosedError, match="QUORATE_AUTH"):
+        take(Lock(client, path))
+    wait_until(lambda: logged(caplog, "QUORATE_AUTH"))
 
 
 @pytest.mark.parametrize(

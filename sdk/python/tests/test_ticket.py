@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from quorate_locks import InvalidSettings, Lock, NotAcquired, TicketInUse, Unavailable
+from quorate_locks import InvalidSettings, Lock, NotAcquired, TicketInUse
 from quorate_locks.testing import find_binary
 from support import contenders, logged, record, take, wait_until
 
@@ -128,13 +128,16 @@ def test_a_useless_ticket_is_replaced_for_every_session(dial, ensemble, ticket, 
     assert ticket.read_text().startswith(f"{client.client_id[0]:x}-")
 
 
-def test_a_failed_connect_leaves_the_file_for_the_next(start, dial, ensemble, client, ticket, path):
+def test_the_takeover_follows_an_outage(start, dial, ensemble, client, ticket, path):
     kill(start())
     link = ensemble.link()
     link.cut()
-    with pytest.raises(Unavailable):
-        dial(link.connect, ticket_file=ticket, timeout=0.2)
     with pytest.raises(InvalidSettings, match="missing"):
         dial(ensemble.connect, ticket_file=ticket.parent / "missing/ticket")
-    dial(ensemble.connect, ticket_file=ticket)
-    assert not contenders(client, path)
+    # A client that never connects leaves the file for the next.
+    dial(link.connect, ticket_file=ticket, timeout=0.2).stop()
+    successor = dial(link.connect, ticket_file=ticket, timeout=0.2)
+    assert contenders(client, path)
+    link.heal()
+    wait_until(lambda: not contenders(client, path))
+    assert ticket.read_text().startswith(f"{successor.client_id[0]:x}-")

@@ -4,6 +4,8 @@ Responses and watches bypass kazoo's callback threads, so a callback that blocks
 """
 
 import contextlib
+import logging
+import math
 import random
 import socket
 import threading
@@ -24,6 +26,23 @@ from ._resolver import Resolver, Server
 
 _TLS_SETTINGS = ("use_ssl", "keyfile", "certfile", "ca", "keyfile_password", "verify_certs", "check_hostname")
 _REPLACED = ("_read_socket", "_connect_attempt", "_authenticate_with_sasl", "_expand_client_hosts")
+
+
+class Causes(logging.LoggerAdapter[logging.Logger]):
+    """kazoo reports the reason for a failed connection only to its logger."""
+
+    last = "no server has responded"
+    # The last failures of a certificate and a login, which a refused connection to another server must not hide.
+    certificate = login = ""
+
+    def log(self, level: int, msg: object, *args: object, **kwargs: Any) -> None:
+        if level >= logging.WARNING and args:
+            self.last = str(msg) % args
+            if "CERTIFICATE" in self.last or "_ALERT_" in self.last:
+                self.certificate = self.last
+            elif self.last.startswith("AUTH_FAILED"):
+                self.login = self.last
+        super().log(level, msg, *args, **{"stacklevel": 2, **kwargs})
 
 
 class Watcher:
@@ -99,6 +118,8 @@ class Connection:
     def __init__(self, client: KazooClient) -> None:
         self._client, self._inner = client, client._connection
         self.negotiated_s = self.received_at = 0.0
+        # A longer session sends heartbeats and replaces a connection as promptly as one with this timeout.
+        self.pace_s = math.inf
         self._dial: tuple[Future[socket.socket], tuple[str, int]] | None = None
         self._preferred: Server | None = None
         self._link: socket.socket | None = None
@@ -119,9 +140,26 @@ class Connection:
         return _is_closed(self._client)
 
     @property
+    def why_closed(self) -> str:
+        causes = self._client.logger
+        is_rejected = isinstance(causes, Causes) and causes.login
+        return "the login was rejected: check QUORATE_AUTH" if is_rejected else "the client is not started"
+
+    @property
+    def why_unreachable(self) -> str:
+        causes = self._client.logger
+        return causes.last if isinstance(causes, Causes) else Causes.last
+
+    @property
     def is_own_thread(self) -> bool:
         """True in a state listener, which runs on the thread that reads the responses."""
         return self._inner._connection_routine is threading.current_thread()
+
+    def start(self) -> threading.Event:
+        """Returns an event that is set while connected. kazoo would count as closed until a name has resolved."""
+        self._client._session_callback(KeeperState.CONNECTING)
+        connected: threading.Event = self._client.start_async()
+        return connected
 
     def send(self, call: Call) -> None:
         call.sent_at, call.session = now(), self._client.client_id
@@ -211,9 +249,12 @@ class Connection:
                 return status
         return retry.interrupt() and STOP_CONNECTING
 
-    def _create_connection(self, address: tuple[str, int], **settings: object) -> socket.socket:
+    def _create_connection(self, address: tuple[str, int], **settings: Any) -> socket.socket:
         """Connects on another thread, because `move` cannot interrupt a TCP or TLS handshake."""
         dial: Future[socket.socket] = Future()
+        if now() - self.received_at < self.negotiated_s:
+            # While the session may be alive, the pauses between TCP's retransmissions must stay short.
+            settings["timeout"] = min(settings["timeout"], self.pace_s / 5)
 
         def connect() -> None:
             try:
@@ -230,6 +271,11 @@ class Connection:
             connect()
         self._dial = dial, address
         try:
-            return dial.result()
+            link = dial.result()
         finally:
             self._dial = None
+        if self.pace_s < math.inf and hasattr(socket, "TCP_USER_TIMEOUT"):
+            # After 20 s of lost packets, the next retransmission would come too late for the lease.
+            with contextlib.suppress(OSError):
+                link.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(self.pace_s * 1000 / 2))
+        return link

@@ -79,7 +79,8 @@ class _Contender:
             if tenure.has_ended:
                 return False
             if self._session.is_closed:
-                raise exceptions.ConnectionClosedError(f"cannot acquire {self._path}: the client is not started")
+                reason = tenure.runtime.connection.why_closed
+                raise exceptions.ConnectionClosedError(f"cannot acquire {self._path}: {reason}")
             try:
                 if tenure.wake not in self._line.seated:
                     await self._wait_for_seat()

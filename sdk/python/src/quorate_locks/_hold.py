@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -129,6 +130,8 @@ class Hold:
         """Starts the contender, and yields the times to wait for its decision until the caller has to give up."""
         tenure, runtime, started_at = self._tenure, self._tenure.runtime, now()
         tenure.is_late = is_try = self._timeout == 0
+        if self._timeout is None:
+            tenure.explained_at = -math.inf
         runtime.start(contend(tenure, is_try))
         if not is_try:
             yield self._timeout

@@ -10,7 +10,7 @@ from kazoo.protocol import serialization as wire
 from . import _layout
 from ._errors import IncompatiblePath, Unavailable
 from ._layout import Record
-from ._loop import Latch, now, start_thread
+from ._loop import now
 from ._query import Query
 from ._requests import Requests
 from ._runtime import Runtime
@@ -28,17 +28,11 @@ class _GetEphemerals(wire.GetChildren):  # type: ignore[misc]
 
 
 def close(client: KazooClient, deadline: float) -> None:
-    runtime, closed = Runtime.of(client, "/"), Latch()
+    runtime = Runtime.of(client, "/")
     # Only the history depends on this.
     with contextlib.suppress(exceptions.KazooException):
         Query(runtime, "cannot record the cause", partial(_report, runtime.requests), _REPORT_S).get()
-
-    def stop() -> None:
-        discard(client)
-        closed.open()
-
-    start_thread("stop", stop)
-    if not closed.wait(max(0.0, deadline - now())):
+    if not discard(client).wait(max(0.0, deadline - now())):
         raise Unavailable("no server has responded in time")
 
 

@@ -46,8 +46,8 @@ class Query[T]:
     async def _run(self) -> None:
         deadline = now() + self._limit_s
         while now() < deadline:
-            if self._runtime.connection.is_closed:
-                self._outcome = exceptions.ConnectionClosedError(f"{self._failure}: the client is not started")
+            if (connection := self._runtime.connection).is_closed:
+                self._outcome = exceptions.ConnectionClosedError(f"{self._failure}: {connection.why_closed}")
                 break
             try:
                 self._outcome = await self._action()

@@ -46,7 +46,7 @@ class Runtime:
         self.connection, self.loop, self.lines = Connection(client), Loop(), Lines()
         self.requests, self.identities = Requests(self.connection, self.loop), Identities()
         self.session = Session(client, self.connection, self._on_heartbeat)
-        self.beaten = Signal(self.loop)
+        self.beaten, self._beaten_at = Signal(self.loop), now()
         # The acquisitions that have not left the queue, oldest first. Iterate over a copy.
         self.tenures: dict[Tenure, None] = {}
         # Set by `connect`: a silent server must not delay the first session or a reconnect, even without a lock.
@@ -92,9 +92,22 @@ class Runtime:
         time.sleep(min(session.timeout_s / 100, 0.1))
         for tenure in self.tenures.copy():
             tenure.supervise()
+        if now() - self._beaten_at >= session.pace_s:
+            self._explain_waits()
         if now() - self.requests.oldest_at > 0.1:
             self.loop.post(self.requests.fail_dropped)
-        self.failover.tick(session.pending, bool(session.connected_id), session.timeout_s)
+        self.failover.tick(session.pending, bool(session.connected_id), session.pace_s)
+
+    def _explain_waits(self) -> None:
+        """Logs once per outage why a call that may wait for long is waiting."""
+        paths = set()
+        for tenure in self.tenures.copy():
+            if tenure.explained_at < self._beaten_at and not tenure.decided.is_open:
+                tenure.explained_at = now()
+                paths.add(tenure.target.path)
+        if paths:
+            message = "waiting for a server to acquire %s: %s"
+            start_thread("log", log.warning, message, ", ".join(sorted(paths)), self.connection.why_unreachable)
 
     def _may_leave(self) -> bool:
         if tenures := self.tenures.copy():
@@ -102,5 +115,5 @@ class Runtime:
         return self.leaves_handshakes and not (self.session.connected_id and self.connection.negotiated_s)
 
     def _on_heartbeat(self) -> None:
-        self.failover.silence.moves = 0
+        self.failover.silence.moves, self._beaten_at = 0, now()
         self.loop.post(self.beaten.notify)

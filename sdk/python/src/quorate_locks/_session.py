@@ -67,7 +67,8 @@ class Session:
 
     def __init__(self, client: KazooClient, connection: Connection, on_heartbeat: Callable[[], None]) -> None:
         self.client, self._connection, self._on_heartbeat = client, connection, on_heartbeat
-        self._evidence = Evidence(_process_start())
+        # Every handshake of a client that is not started yet is still to be sent.
+        self._evidence = Evidence(now() if connection.is_closed else _process_start())
         # Heartbeats that were answered since the last failure.
         self._streak = 0
         self._hurry = threading.Event()
@@ -77,6 +78,11 @@ class Session:
     @property
     def timeout_s(self) -> float:
         return self._evidence.latest.timeout_s
+
+    @property
+    def pace_s(self) -> float:
+        """The timeout from which the intervals of heartbeats and probes derive."""
+        return min(self.timeout_s, self._connection.pace_s)
 
     @property
     def is_closed(self) -> bool:
@@ -154,4 +160,4 @@ class Session:
         self._evidence.add(session, self._connection.negotiated_s, sent, answered, is_quorate)
         self._streak += 1
         self._on_heartbeat()
-        return self.timeout_s / (6 if is_quorate else 12)
+        return self.pace_s / 6 if is_quorate else self.timeout_s / 12

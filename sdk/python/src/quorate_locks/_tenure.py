@@ -1,6 +1,7 @@
 """The state of one acquisition, shared by the work and its contender: the stop signal, the loss and the result."""
 
 import asyncio
+import math
 import os
 import threading
 import traceback
@@ -62,6 +63,8 @@ class Tenure:
         self.stopping = StopSignal()
         # The time limit has passed, so the contender must not wait for another one.
         self.is_late = False
+        # When an outage was last logged as the reason for this wait. It never is for a lock with a time limit.
+        self.explained_at = math.inf
         self.has_begun = self.has_ended = False
         # Wakes the contender.
         self.wake = Signal(self.runtime.loop)
