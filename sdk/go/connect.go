@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"strconv"
@@ -24,6 +25,7 @@ type ConnectOption func(*settings)
 type settings struct {
 	servers, ticketFile string
 	timeout             time.Duration
+	hasTimeout          bool
 	clientOptions       []func(*zk.Conn)
 	variable            func(name string) string
 	lookup              lookupFunc
@@ -34,9 +36,10 @@ func WithServers(servers ...string) ConnectOption {
 	return func(s *settings) { s.servers = strings.Join(servers, ",") }
 }
 
-// WithSessionTimeout sets how long the servers wait before they release the locks of a silent client. The default is 10 s.
+// WithSessionTimeout sets how long the servers wait before they release the locks of a silent client. By default, that is
+// 10 s, and the locks of jobs with a named period or an interval of at least a minute have a second session of 40 s.
 func WithSessionTimeout(timeout time.Duration) ConnectOption {
-	return func(s *settings) { s.timeout = timeout }
+	return func(s *settings) { s.timeout, s.hasTimeout = timeout, true }
 }
 
 // WithTicketFile keeps the session's ticket in a file. After a crash, the restarted process or `quorate sessions close`
@@ -51,13 +54,14 @@ func WithClientOptions(options ...func(*zk.Conn)) ConnectOption {
 	return func(s *settings) { s.clientOptions = append(s.clientOptions, options...) }
 }
 
-// Connect returns a go-zookeeper connection that has a session. It reconnects until it is closed, resolves the servers' names
+// Connect returns a go-zookeeper connection. It reconnects until it is closed, resolves the servers' names
 // for each attempt, and opens a new session after an expiry.
 //
 // The servers come from WithServers, or else QUORATE_SERVER, or else are 127.0.0.1:2181. TLS and the login come from
 // QUORATE_CA, QUORATE_CERT, QUORATE_KEY, QUORATE_SERVER_NAME and QUORATE_AUTH, as in the CLI.
 //
-// Connect returns ErrUnavailable after one session timeout. The context can end that wait, and has no effect afterwards.
+// Connect waits for a session. After one session timeout without a server, it logs the cause and returns a connection that
+// keeps trying. A bad setting, certificate or login is an error. The context can end the wait, and has no effect afterwards.
 func Connect(ctx context.Context, options ...ConnectOption) (*zk.Conn, error) {
 	s := settings{timeout: defaultTimeout, variable: os.Getenv, lookup: net.DefaultResolver.LookupHost}
 	for _, option := range options {
@@ -67,42 +71,34 @@ func Connect(ctx context.Context, options ...ConnectOption) (*zk.Conn, error) {
 	if err = cmp.Or(err, s.check()); err != nil {
 		return nil, err
 	}
-	t := &hookTransport{
-		hosts: &hosts{lookup: s.lookup}, requested: s.timeout,
-		done: make(chan struct{}), started: make(chan error, 1), rejections: map[string]bool{},
-	}
-	if t.security, err = readSecurity(s.variable); err != nil {
+	security, err := readSecurity(s.variable)
+	if err != nil {
 		return nil, err
 	}
-	var orphan ticket
+	t := newHookTransport(s.lookup, security, s.timeout)
+	var orphans []ticket
 	if s.ticketFile != "" {
-		if t.tickets, orphan, err = claimTicketFile(s.ticketFile); err != nil {
+		if t.tickets, orphans, err = claimTicketFile(s.ticketFile); err != nil {
 			return nil, err
 		}
 	}
-	conn, events, err := zk.Connect(servers, s.timeout, zk.WithLogInfo(false), s.applyClientOptions, zk.WithDialer(t.dial), zk.WithHostProvider(t.hosts))
+	if !s.hasTimeout {
+		t.jobs = &jobSession{servers: servers, options: s.applyClientOptions}
+	}
+	session, err := t.connect(servers, s.applyClientOptions)
 	if err != nil {
-		t.close()
 		return nil, err
 	}
-	go func() {
-		for range events {
-		}
-		t.close()
-	}()
-	registry.Lock()
-	own := &target{session: startSession(conn, t, s.timeout)}
-	registry.Unlock()
-	if err := establish(ctx, own, t); err != nil {
+	if err := establish(ctx, &target{session: session}, t, orphans); errors.Is(err, ErrUnavailable) {
+		slog.Warn("cannot connect yet; retrying in the background", "servers", strings.Join(servers, ","), "error", err)
+	} else if err != nil {
 		t.close()
 		// Without a server, Close takes a second.
-		go conn.Close()
+		go session.conn.Close()
 		return nil, fmt.Errorf("cannot connect to %s: %w", strings.Join(servers, ","), err)
 	}
-	if orphan.session != 0 {
-		takeOver(ctx, own, orphan, t.security.logins)
-	}
-	return conn, nil
+	t.logFailure()
+	return session.conn, nil
 }
 
 func (s *settings) serverList() (servers []string, err error) {
@@ -144,37 +140,37 @@ func (s *settings) applyClientOptions(conn *zk.Conn) {
 	}
 }
 
-// establish waits for the first session, and logs in.
-func establish(caller context.Context, own *target, t *hookTransport) error {
-	own.session.failover.arm(own)
-	defer own.session.failover.disarm()
-	ctx, cancel := context.WithTimeout(caller, t.requested)
-	defer cancel()
-	select {
-	case err := <-t.started:
-		if err != nil {
-			return err
-		}
-	case <-ctx.Done():
-		return cmp.Or(caller.Err(), fmt.Errorf("%w after %v: %w", ErrUnavailable, t.requested, cmp.Or(t.cause(), errNoResponse)))
-	}
-	// A response shows that the client has taken the session, and that the server accepts its requests.
-	_, err := retry(ctx, own.session, func() (bool, error) {
-		for _, it := range t.security.logins {
-			if err := own.session.conn.AddAuth(it.scheme, []byte(it.proof)); isTransient(err) {
-				return false, err
-			} else if err != nil {
-				return false, fmt.Errorf("the server has rejected the login in QUORATE_AUTH: %w", err)
+// establish waits for the first response, and closes the sessions of a dead process. After ErrUnavailable, that continues in
+// the background.
+func establish(ctx context.Context, own *target, t *hookTransport, orphans []ticket) error {
+	responded, finished := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(finished)
+		own.session.failover.arm(own)
+		defer own.session.failover.disarm()
+		// A response shows that the client has taken the session, and that the server accepts its requests.
+		_, err := persist(context.Background(), own.session, func() (string, error) { return own.session.conn.Sync("/") })
+		if err == nil {
+			close(responded)
+			for _, orphan := range orphans {
+				takeOver(own, orphan, t.security.allLogins())
 			}
+		} else if !isTransient(err) {
+			t.fail(fmt.Errorf("the server has rejected the first request, and may need a login in QUORATE_AUTH: %w", err))
 		}
-		_, err := own.session.conn.Sync("/")
-		if err != nil && !isTransient(err) {
-			err = fmt.Errorf("the server has rejected the first request, and may need a login in QUORATE_AUTH: %w", err)
-		}
-		return false, err
-	})
-	if err != nil && err == ctx.Err() {
-		return cmp.Or(caller.Err(), fmt.Errorf("%w after %v: a session was granted, but its requests fail: check QUORATE_AUTH", ErrUnavailable, t.requested))
+	}()
+	select {
+	case <-responded:
+	case <-t.failed.Done():
+		return context.Cause(t.failed)
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(t.requested):
+		return t.diagnose()
 	}
-	return err
+	select {
+	case <-finished:
+	case <-ctx.Done():
+	}
+	return context.Cause(t.failed)
 }

@@ -144,18 +144,43 @@ func TestAFileOfLoginsIsReadAsByTheCLI(t *testing.T) {
 	}
 }
 
-func TestConnectNamesTheServersAndTheLastCause(t *testing.T) {
+func TestAServiceStartsDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	link := quoratetest.Config{Servers: 1}.Start(t).Link()
+	ensemble := quoratetest.Config{Servers: 1}.Start(t)
+	link, acl := ensemble.Link(), zk.DigestACL(zk.PermAll, "user", "password")
+	_, err := connect(t, ensemble.Servers).Create("/lock", nil, zk.FlagPersistent, acl)
+	check(t, err, nil)
 	link.Cut()
-	_, err := Connect(background, withVariables(), WithServers(link.Servers...), WithSessionTimeout(time.Second))
-	check(t, err, ErrUnavailable)
-	checkMessage(t, err, link.Servers[0])
-	failLookup := func(s *settings) {
+	conn := mustConnect(t, WithServers(link.Servers...), WithSessionTimeout(time.Second), withVariables("QUORATE_AUTH", "digest:user:password"))
+	lines, logger := captureLog()
+	lock := NewLock(conn, "/lock", logger)
+	waiter := spawn(func() error { return lock.Run(background, nothing) })
+	// This request has to follow the login.
+	read := spawn(func() error {
+		_, err := persist(background, lock.target.session, func() ([]byte, error) { data, _, err := conn.Get("/lock"); return data, err })
+		return err
+	})
+	checkUnavailable(t, lock.TryRun(background, 0, nil))
+	checkMessage(t, errors.New(<-lines), "/lock", link.Servers[0])
+	link.Heal()
+	check(t, errors.Join(<-read, <-waiter), nil)
+}
+
+func TestAFailedLookupIsAnOutageButAWrongPortIsNot(t *testing.T) {
+	t.Parallel()
+	conn := mustConnect(t, WithServers("quorate.test"), WithSessionTimeout(time.Second), func(s *settings) {
 		s.lookup = func(context.Context, string) ([]string, error) { return nil, io.ErrClosedPipe }
-	}
-	_, err = Connect(background, withVariables(), WithServers("quorate.test"), WithSessionTimeout(time.Second), failLookup)
-	check(t, err, io.ErrClosedPipe)
+	})
+	check(t, NewLock(conn, "/lock").target.session.transport.cause(), io.ErrClosedPipe)
+	other := listen(t, "127.0.0.1:0")
+	go func() {
+		for socket, err := other.Accept(); err == nil; socket, err = other.Accept() {
+			_, _ = socket.Write([]byte("SSH-2.0\r\n"))
+			defer socket.Close()
+		}
+	}()
+	_, err := Connect(background, withVariables(), WithServers(other.Addr().String()))
+	check(t, err, errNotZooKeeper)
 }
 
 func TestConnectUsesTLSAndKeepsItsLoginAcrossSessions(t *testing.T) {

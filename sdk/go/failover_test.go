@@ -177,7 +177,7 @@ func TestASocketKnowsWhetherAResponseIsDue(t *testing.T) {
 	near, far := net.Pipe()
 	defer far.Close()
 	s := &socket{Conn: near, due: 1}
-	event, response := frameOf(xidEvent, int64(0)), frameOf(int32(1), int64(0))
+	event, response := frameOf(xidEvent, int64(0), int32(0), int32(1)), frameOf(int32(1), int64(0), int32(0))
 	for _, next := range append(event, response...) {
 		before := s.pending()
 		if s.follow([]byte{next}); before == (pending{}) || before == s.pending() {

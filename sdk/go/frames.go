@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/go-zookeeper/zk"
 )
 
 const (
@@ -16,9 +18,15 @@ const (
 	xidEvent, xidAuth                int32 = -1, -4
 	handshakeBytesMax                      = 256
 	passwordBytes                          = 16
+	// A request starts with its xid and opcode, and a response with its xid, a zxid and an error code.
+	requestHeaderBytes, responseHeaderBytes = 8, 16
+	responseBytesMax                        = 16 << 20
 )
 
-var errNotZooKeeper = errors.New("the response is not ZooKeeper's: check the port, and whether it needs TLS")
+var (
+	errNotZooKeeper  = errors.New("the response is not ZooKeeper's: check the port, and whether it needs TLS")
+	errLoginRejected = fmt.Errorf("the server has rejected the login in QUORATE_AUTH: %w", zk.ErrAuthFailed)
+)
 
 // frameOf encodes values of a fixed size.
 func frameOf(values ...any) []byte {
@@ -46,16 +54,35 @@ func readFrame(source io.Reader, limit uint32) ([]byte, error) {
 	return body, err
 }
 
+func exchange(socket io.ReadWriter, request []byte) ([]byte, error) {
+	if _, err := socket.Write(request); err != nil {
+		return nil, err
+	}
+	return readFrame(socket, responseBytesMax)
+}
+
+func isSuccess(response []byte) bool {
+	return len(response) >= responseHeaderBytes && binary.BigEndian.Uint32(response[responseHeaderBytes-4:]) == 0
+}
+
 // handshakeOf returns the request that resumes a session.
 func handshakeOf(t ticket, timeout time.Duration) []byte {
 	const version, lastZxid = int32(0), int64(0)
 	return frameOf(version, lastZxid, int32(timeout.Milliseconds()), t.session, int32(passwordBytes), t.password)
 }
 
-// loginOf returns the request that adds an identity to a connection.
-func loginOf(it login) []byte {
+// logIn adds identities to a connection that has no request in flight.
+func logIn(socket io.ReadWriter, logins []login) error {
 	const kind = int32(0)
-	return frameOf(xidAuth, opAuth, kind, int32(len(it.scheme)), []byte(it.scheme), int32(len(it.proof)), []byte(it.proof))
+	for _, it := range logins {
+		request := frameOf(xidAuth, opAuth, kind, int32(len(it.scheme)), []byte(it.scheme), int32(len(it.proof)), []byte(it.proof))
+		if response, err := exchange(socket, request); err != nil {
+			return err
+		} else if !isSuccess(response) {
+			return errLoginRejected
+		}
+	}
+	return nil
 }
 
 // parseHandshake returns the session 0 if the requested one has ended.

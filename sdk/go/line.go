@@ -30,6 +30,8 @@ type line struct {
 	// isChecked is true while the path is known to exist and to belong to this recipe.
 	isChecked atomic.Bool
 	hasWarned atomic.Bool
+	// outage identifies the last outage that a waiter has logged.
+	outage atomic.Int64
 	// latchKey is the highest key in the last list of children.
 	latchKey atomic.Int64
 	// persistent has the children that only look like contenders. A stored map does not change.

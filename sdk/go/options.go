@@ -70,7 +70,7 @@ type target struct {
 	leavesSilentServer              bool
 	logger                          *slog.Logger
 	offset, retryAfter              time.Duration
-	hasWarnedOfReentry              atomic.Bool
+	hasWarnedOfReentry              *atomic.Bool
 	// err is a mistake in the arguments, which every run returns.
 	err error
 }
@@ -81,6 +81,7 @@ var validPath = regexp.MustCompile(`^(/[^/]+)+$`)
 
 func newTarget(conn *zk.Conn, path, recipe string, options []Option) *target {
 	t := &target{path: path, recipe: recipe, acl: zk.WorldACL(zk.PermAll), mustExit: true, leavesSilentServer: true, retryAfter: retryDelay}
+	t.hasWarnedOfReentry = new(atomic.Bool)
 	for _, option := range options {
 		option(t)
 	}

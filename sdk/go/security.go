@@ -11,7 +11,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"unicode"
 )
@@ -20,6 +22,9 @@ type security struct {
 	ca, cert, key, serverName string
 	// config is the last one that could be loaded. It is nil without TLS.
 	config atomic.Pointer[tls.Config]
+
+	mutex sync.Mutex
+	// logins has those of QUORATE_AUTH, and those that a server has accepted from the program's AddAuth.
 	logins []login
 }
 
@@ -46,6 +51,23 @@ func readSecurity(variable func(string) string) (s *security, err error) {
 
 func (s *security) String() string {
 	return fmt.Sprintf("QUORATE_CA=%q, QUORATE_CERT=%q and QUORATE_SERVER_NAME=%q", s.ca, s.cert, s.serverName)
+}
+
+func (s *security) allLogins() []login {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return slices.Clone(s.logins)
+}
+
+// addLogin returns true if the login is new.
+func (s *security) addLogin(it login) bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	isNew := !slices.Contains(s.logins, it)
+	if isNew {
+		s.logins = append(s.logins, it)
+	}
+	return isNew
 }
 
 func (s *security) load() error {

@@ -14,7 +14,9 @@ import (
 const (
 	defaultTimeout = 10 * time.Second
 	retryPause     = 100 * time.Millisecond
-	never          = time.Duration(math.MinInt64 / 2)
+	// heartbeatMax lets a session of 40 s outlast an outage of 20 s without a stop signal.
+	heartbeatMax = 2 * time.Second
+	never        = time.Duration(math.MinInt64 / 2)
 )
 
 var (
@@ -40,6 +42,8 @@ type session struct {
 
 	mutex    sync.Mutex
 	evidence evidence
+	// answeredAt is the time of the last answered heartbeat, or else of the start.
+	answeredAt time.Duration
 	// beaten is closed and replaced after each answered heartbeat.
 	beaten chan struct{}
 	// identities has the identities of earlier successors, by their digest.
@@ -63,6 +67,7 @@ func sessionOf(conn *zk.Conn) (*session, error) {
 func startSession(conn *zk.Conn, transport transport, timeout time.Duration) *session {
 	s := &session{conn: conn, transport: transport, closed: transport.closed(), hurry: make(chan struct{}, 1), beaten: make(chan struct{})}
 	s.evidence = evidence{timeout: timeout, processStart: processStart()}
+	s.answeredAt = now()
 	s.identities = map[string]string{}
 	s.lines = lines{used: map[lineKey]*line{}, idle: map[lineKey]*line{}}
 	s.failover = failover{session: s, armed: make(chan struct{}, 1)}
@@ -83,6 +88,12 @@ func (s *session) confirmedAt() time.Duration {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	return s.evidence.at
+}
+
+func (s *session) lastAnswer() time.Duration {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return s.answeredAt
 }
 
 // await returns true if the event comes within limit, and before the connection is closed.
@@ -201,11 +212,12 @@ func (s *session) sendHeartbeat() (time.Duration, error) {
 		s.streak.Store(0)
 	}
 	s.streak.Add(1)
+	s.answeredAt = answered
 	s.evidence.add(id, timeout, beat{sent, answered}, isQuorate)
 	close(s.beaten)
 	s.beaten = make(chan struct{})
 	if isQuorate {
-		return s.evidence.timeout / 6, nil
+		return min(s.evidence.timeout/6, heartbeatMax), nil
 	}
 	return s.evidence.timeout / 12, nil
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A frame starts with its length and, after the handshake, its xid.
-const frameHeaderBytes = 8
+// A frame starts with its length. After the handshake, a response's header follows.
+const frameHeaderBytes = 4 + responseHeaderBytes
 
 type socket struct {
 	net.Conn
@@ -30,10 +30,12 @@ type socket struct {
 	// header is the start of a frame. Once that is complete, remaining counts the frame's other bytes.
 	header    []byte
 	remaining int
+	// logins has the program's AddAuth requests that are in flight, by xid.
+	logins map[int32]login
 }
 
 func newSocket(conn net.Conn, server string, transport *hookTransport) *socket {
-	s := &socket{Conn: conn, server: server, transport: transport, isHandshake: true}
+	s := &socket{Conn: conn, server: server, transport: transport, isHandshake: true, logins: map[int32]login{}}
 	s.limit = time.AfterFunc(transport.requested, func() { _ = withoutTLS(conn).Close() })
 	return s
 }
@@ -64,14 +66,28 @@ func (s *socket) Write(frame []byte) (int, error) {
 		s.due++
 	}
 	s.mutex.Unlock()
-	if !isHandshake && len(frame) >= frameHeaderBytes+4 && int32(binary.BigEndian.Uint32(frame[frameHeaderBytes:])) == opClose {
-		s.transport.close()
+	if !isHandshake && len(frame) >= 4+requestHeaderBytes {
+		s.noteRequest(frame[4:])
 	}
 	count, err := s.Conn.Write(frame)
 	if isHandshake && err != nil {
 		s.failHandshake(err)
 	}
 	return count, err
+}
+
+func (s *socket) noteRequest(request []byte) {
+	switch int32(binary.BigEndian.Uint32(request[4:])) {
+	case opClose:
+		s.transport.close()
+	case opAuth:
+		// The login's kind is in the place of a list's count.
+		if parts := parseStrings(request[requestHeaderBytes:]); len(parts) == 2 {
+			s.mutex.Lock()
+			defer s.mutex.Unlock()
+			s.logins[int32(binary.BigEndian.Uint32(request))] = login{parts[0], parts[1]}
+		}
+	}
 }
 
 func (s *socket) Read(buffer []byte) (int, error) {
@@ -88,7 +104,9 @@ func (s *socket) Read(buffer []byte) (int, error) {
 		return count, nil
 	}
 	count, err := s.Conn.Read(buffer)
-	s.follow(buffer[:count])
+	for _, it := range s.follow(buffer[:count]) {
+		s.transport.onLogin(it)
+	}
 	return count, err
 }
 
@@ -100,6 +118,16 @@ func (s *socket) readHandshake() error {
 	granted, timeout, err := parseHandshake(body)
 	if err != nil {
 		return err
+	}
+	// Logging in here precedes the requests that the program has made during an outage.
+	if granted.session != 0 {
+		if err := logIn(s.Conn, s.transport.security.allLogins()); err != nil {
+			if err == errLoginRejected {
+				s.transport.fail(err)
+			}
+			// The client still takes the session, and resumes it on its next socket.
+			_ = s.Close()
+		}
 	}
 	s.limit.Stop()
 	s.mutex.Lock()
@@ -113,7 +141,8 @@ func (s *socket) failHandshake(err error) {
 	s.transport.onFailure(s.server, fmt.Errorf("%s has granted no session: %w", s.server, err))
 }
 
-func (s *socket) follow(data []byte) {
+// follow returns the logins that the server has accepted.
+func (s *socket) follow(data []byte) (accepted []login) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	s.received += uint64(len(data))
@@ -125,10 +154,16 @@ func (s *socket) follow(data []byte) {
 		}
 		data = data[count:]
 		if len(s.header) == frameHeaderBytes {
-			if int32(binary.BigEndian.Uint32(s.header[4:])) != xidEvent {
+			xid := int32(binary.BigEndian.Uint32(s.header[4:]))
+			if xid != xidEvent {
 				s.due--
 			}
-			s.remaining, s.header = max(0, int(binary.BigEndian.Uint32(s.header))-4), s.header[:0]
+			if it, isLogin := s.logins[xid]; isLogin && isSuccess(s.header[4:]) {
+				accepted = append(accepted, it)
+			}
+			delete(s.logins, xid)
+			s.remaining, s.header = max(0, int(binary.BigEndian.Uint32(s.header))-responseHeaderBytes), s.header[:0]
 		}
 	}
+	return accepted
 }

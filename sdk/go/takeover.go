@@ -5,33 +5,26 @@ package quorate
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
-	"net"
 	"path"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 )
 
-const (
-	// reportLimit is how long recording the cause may delay the release.
-	reportLimit = time.Second
-	// A response starts with its xid, a zxid and an error code.
-	responseHeaderBytes = 16
-	responseBytesMax    = 16 << 20
-)
+// reportLimit is how long recording the cause may delay the release.
+const reportLimit = time.Second
 
 // takeOver only logs a failure, because the session then expires as it would without a ticket.
-func takeOver(ctx context.Context, own *target, orphan ticket, logins []login) {
-	if err := closeSession(ctx, own, orphan, logins); err != nil {
+func takeOver(own *target, orphan ticket, logins []login) {
+	if err := closeSession(own, orphan, logins); err != nil {
 		own.log().Warn("cannot close the previous process's session, which has to expire", "session", fmt.Sprintf("%#x", uint64(orphan.session)), "error", err)
 	}
 }
 
-func closeSession(ctx context.Context, own *target, orphan ticket, logins []login) error {
+func closeSession(own *target, orphan ticket, logins []login) error {
 	timeout := own.session.timeout()
-	ctx, cancel := context.WithTimeout(ctx, timeout/4+reportLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout/4+reportLimit)
 	defer cancel()
 	socket, err := own.session.transport.dialer()("tcp", own.session.conn.Server(), time.Second)
 	if err != nil {
@@ -47,10 +40,8 @@ func closeSession(ctx context.Context, own *target, orphan ticket, logins []logi
 		return err
 	}
 	// A server that requires a login serves no other request before it.
-	for _, it := range logins {
-		if _, err := exchange(socket, loginOf(it)); err != nil {
-			return err
-		}
+	if err := logIn(socket, logins); err != nil {
+		return err
 	}
 	if body, err = exchange(socket, frameOf(int32(1), opGetEphemerals, int32(len("/")), []byte("/"))); err != nil {
 		return err
@@ -66,17 +57,10 @@ func closeSession(ctx context.Context, own *target, orphan ticket, logins []logi
 	if body, err = exchange(socket, frameOf(int32(2), opClose)); err != nil {
 		return err
 	}
-	if len(body) < responseHeaderBytes || binary.BigEndian.Uint32(body[responseHeaderBytes-4:]) != 0 {
+	if !isSuccess(body) {
 		return zk.ErrAPIError
 	}
 	return nil
-}
-
-func exchange(socket net.Conn, request []byte) ([]byte, error) {
-	if _, err := socket.Write(request); err != nil {
-		return nil, err
-	}
-	return readFrame(socket, responseBytesMax)
 }
 
 // recordKilled notes the cause in the record of a lock or election, if node is its holder.

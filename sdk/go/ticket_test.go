@@ -111,8 +111,10 @@ func TestATakeoverLogsIn(t *testing.T) {
 	go relay(link, reserved.Addr().String)
 	// This waits for the server, which the relay does not.
 	mustConnect(t, login)
+	_, err := Connect(background, withVariables(), WithServers(reserved.Addr().String()))
+	checkMessage(t, err, "QUORATE_AUTH")
 	owner := mustConnect(t, login, WithServers(link.Addr().String()), WithTicketFile(file))
-	_, err := owner.Create("/held", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
+	_, err = owner.Create("/held", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
 	check(t, err, nil)
 	// A copy of the file and a client that cannot reconnect stand for a dead process.
 	check(t, errors.Join(os.Link(file, file+"-copy"), os.WriteFile(file+"-copy.lock", nil, 0o600), link.Close()), nil)

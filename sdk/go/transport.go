@@ -17,6 +17,8 @@ type transport interface {
 	closed() <-chan struct{}
 	// negotiated returns the timeout of the latest handshake, or false if it cannot be read now. It never waits.
 	negotiated() (time.Duration, bool)
+	// cause returns the best known reason why no server responds.
+	cause() error
 	pending() pending
 	// servers returns the known addresses. It may return none if p is no longer pending.
 	servers(p pending) []string

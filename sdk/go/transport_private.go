@@ -55,6 +55,8 @@ func bind[T any](conn *zk.Conn, name string, address **T) bool {
 
 func (t *privateTransport) closed() <-chan struct{} { return *t.quit }
 
+func (t *privateTransport) cause() error { return errNoResponse }
+
 func (t *privateTransport) dialer() zk.Dialer { return *t.dial }
 
 func (t *privateTransport) negotiated() (time.Duration, bool) {

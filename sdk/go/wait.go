@@ -5,6 +5,7 @@ package quorate
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-zookeeper/zk"
@@ -20,7 +21,7 @@ var (
 //
 // An active contender applies the wait limit itself, and only while it is behind another.
 func (c *contender) wait() error {
-	var overdue, expired <-chan time.Time
+	var overdue, expired, quiet <-chan time.Time
 	var busy <-chan struct{}
 	if c.limit != noLimit {
 		overdue = time.After(max(c.limit, c.session.timeout()))
@@ -32,8 +33,13 @@ func (c *contender) wait() error {
 	}
 	defer c.leaveLine()
 	wasBusy := c.line.whenBusy()
+	if c.limit > c.session.timeout() {
+		quiet = time.After(c.session.timeout())
+	}
 	for {
 		select {
+		case <-quiet:
+			quiet = time.After(c.logOutage(c.path, &c.line.outage))
 		case err := <-c.decided:
 			return err
 		case <-c.ctx.Done():
@@ -58,6 +64,19 @@ func (c *contender) wait() error {
 			return c.refusal(errNoResponse)
 		}
 	}
+}
+
+// logOutage explains a wait once no server has responded for a session timeout. The waiters of a path share logged, so that
+// an outage appears once. It returns the time until the next check.
+func (t *target) logOutage(path string, logged *atomic.Int64) time.Duration {
+	since, timeout := t.session.lastAnswer(), t.session.timeout()
+	if left := since + timeout - now(); left > 0 {
+		return left
+	}
+	if logged.Swap(int64(since)) != int64(since) {
+		t.log().Warn("waiting for a server", "path", path, "error", t.session.transport.cause())
+	}
+	return timeout
 }
 
 // leaveLine returns true if the contender was not active yet, so that nothing remains to be released.

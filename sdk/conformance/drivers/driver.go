@@ -111,7 +111,11 @@ func open() *zk.Conn {
 	// go-zookeeper has no default session timeout.
 	timeout := cmp.Or(time.Duration(timeoutMs)*time.Millisecond, 10*time.Second)
 	if has("connect") {
-		return must(quorate.Connect(context.Background(), quorate.WithServers(connect), quorate.WithSessionTimeout(timeout)))
+		options := []quorate.ConnectOption{quorate.WithServers(connect)}
+		if timeoutMs != 0 {
+			options = append(options, quorate.WithSessionTimeout(timeout))
+		}
+		return must(quorate.Connect(context.Background(), options...))
 	}
 	conn, _, err := zk.Connect(strings.Split(connect, ","), timeout, zk.WithDialer(dial))
 	return must(conn, err)
