@@ -26,10 +26,15 @@ final class Acquisition {
 
     /** If {@code mustComplete}, work that returns after it has seen the stop signal counts as stopped. */
     Acquisition(Target target, long limitNs, boolean mustComplete) {
+        this(target, Session.of(target.client), limitNs, mustComplete);
+    }
+
+    /** Holds the lock in {@code session}, which may be the client's {@link JobSession}. */
+    Acquisition(Target target, Session session, long limitNs, boolean mustComplete) {
         this.target = target;
         this.mustComplete = mustComplete;
-        session = Session.of(target.client);
-        wait = new Wait(session, limitNs);
+        this.session = session;
+        wait = new Wait(session, target.path, limitNs);
         tenure = new Tenure(target, session, wait::cancel);
     }
 

@@ -28,7 +28,7 @@ final class Attempt {
         this.lock = lock;
         this.session = session;
         record = new JobRecord(job, session);
-        acquisition = new Acquisition(lock, limitNs, true);
+        acquisition = new Acquisition(lock, session, limitNs, true);
     }
 
     boolean hasBegun() {
@@ -65,7 +65,7 @@ final class Attempt {
 
     private void begin(Lease held, Choice choice, JobWork work) throws Exception {
         // The stop signal interrupts this wait.
-        Wait wait = new Wait(session, Wait.FOREVER);
+        Wait wait = new Wait(session, lock.path, Wait.FOREVER);
         JobStatus last = record.read(wait, true);
         Period period = choice.of(last);
         if (period != null) {
@@ -106,7 +106,7 @@ final class Attempt {
                 BooleanSupplier mayWait = () -> tenure.releaseLimitNs() > 0
                         || mayOutlastLease && !tenure.isEnclosingUnconfirmed() && isPatient.getAsBoolean();
                 try {
-                    Wait wait = Wait.asLongAs(session, mayWait);
+                    Wait wait = Wait.asLongAs(session, lock.path, mayWait);
                     written.whenComplete((none, error) -> wait.wake());
                     wait.until(written::isDone, Wait.FOREVER);
                     wait.get(written);
@@ -137,7 +137,7 @@ final class Attempt {
         CompletableFuture<Void> written = new CompletableFuture<>();
         Session.THREADS.execute(() -> {
             try {
-                record.write(new Wait(session, Wait.FOREVER), acquisition.holder(), ended, true);
+                record.write(new Wait(session, lock.path, Wait.FOREVER), acquisition.holder(), ended, true);
                 written.complete(null);
             } catch (Exception | Error error) {
                 written.completeExceptionally(error);

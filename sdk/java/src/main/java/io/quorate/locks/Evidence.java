@@ -10,20 +10,22 @@ final class Evidence {
     /** Until a server has reported the timeout, this one only limits waits. */
     long timeoutNs = 10_000_000_000L;
 
-    private final long processStart;
+    /** No later than the handshake of the next session. */
+    long openedAfter;
+
     private final Deque<Beat> beats = new ArrayDeque<>();
 
     private record Beat(long sent, long answered) { }
 
     Evidence(long processStart) {
-        this.processStart = processStart;
+        openedAfter = processStart;
     }
 
     void add(long session, long negotiatedNs, long sent, long answered, boolean isQuorate) {
         if (session != id) {
             // The leader took part in the session's handshake, which this process sent.
             id = session;
-            at = processStart;
+            at = openedAfter;
             timeoutNs = negotiatedNs;
             beats.clear();
         }

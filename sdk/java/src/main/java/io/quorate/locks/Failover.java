@@ -16,6 +16,8 @@ final class Failover {
     private Object lastSocket;
     private long lastReceived;
     private Probe probe;
+    /** No server has answered the previous round of probes. */
+    private boolean wasUnreachable;
     private boolean isUnsupported;
 
     Failover(Session session) {
@@ -59,15 +61,26 @@ final class Failover {
             silence.confirm();
         }
         Probe last = probe;
-        Silence.Step step = silence.next(Clock.now(), session.timeoutNs(), link,
-                last == null ? Silence.Answers.NONE : last.answers());
+        Silence.Answers answers = last == null ? Silence.Answers.NONE : last.answers();
+        Silence.Step step = silence.next(Clock.now(), session.linkTimeoutNs(), link, answers);
         if (step != Silence.Step.WAIT && last != null) {
             last.close();
             probe = null;
         }
+        if (step == Silence.Step.REST) {
+            wasUnreachable = false;
+        } else if (step == Silence.Step.PROBE && last != null && session.isForJobs) {
+            if (wasUnreachable && answers == Silence.Answers.CURRENT) {
+                // After a long loss of packets, TCP's next retransmission could come later than the stop signal.
+                wasUnreachable = false;
+                transport.move(socket, last.current);
+                return;
+            }
+            wasUnreachable = answers == Silence.Answers.NONE;
+        }
         InetSocketAddress current = step == Silence.Step.PROBE ? transport.address(socket) : null;
         if (current != null) {
-            probe = new Probe(current, transport.handle.getClientConfig(), session.timeoutNs());
+            probe = new Probe(current, transport.handle.getClientConfig(), session.linkTimeoutNs());
             probe.start(session.servers(), silence.moves());
         } else if (step == Silence.Step.LEAVE) {
             transport.move(socket, last.other());

@@ -84,7 +84,7 @@ public final class PeriodicJob implements AutoCloseable {
         }
         while (true) {
             long remainingNs = limitNs == Wait.FOREVER ? limitNs : Math.max(0, limitNs - (System.nanoTime() - start));
-            Attempt attempt = new Attempt(target, lock, session, remainingNs);
+            Attempt attempt = new Attempt(target, lock, limitNs >= POLL_NS ? JobSession.of(target.client) : session, remainingNs);
             try {
                 return attempt.run(calls, uncovered, work, () -> !calls.isClosed() && System.nanoTime() - start < outageNs);
             } catch (LockException.Stopped | BadVersionException error) {
@@ -156,7 +156,7 @@ public final class PeriodicJob implements AutoCloseable {
         }
         long pauseNs = Math.min(POLL_NS, NANOSECONDS.convert(Duration.between(Instant.now(), due.end)));
         try {
-            Wait.asLongAs(session, () -> !calls.isClosed() && !session.isClosed()).until(() -> false, pauseNs);
+            Wait.asLongAs(session, lock.path, () -> !calls.isClosed() && !session.isClosed()).until(() -> false, pauseNs);
         } catch (Wait.Over over) {
             Tenure.LOG.trace("the job {} or its client is closed", target.path);
         }
@@ -166,7 +166,7 @@ public final class PeriodicJob implements AutoCloseable {
     public Optional<JobStatus> status() throws Exception {
         Session session = session();
         try {
-            return Optional.ofNullable(new JobRecord(target, session).read(new Wait(session, 0), false));
+            return Optional.ofNullable(new JobRecord(target, session).read(new Wait(session, lock.path, 0), false));
         } catch (Wait.Over over) {
             throw session.unavailable("cannot read the job " + target.path);
         }
@@ -196,7 +196,7 @@ public final class PeriodicJob implements AutoCloseable {
 
     private JobStatus read(Session session, JobRecord record, long limitNs) throws Exception {
         long start = System.nanoTime();
-        Wait wait = Wait.asLongAs(session, () -> !calls.isClosed() && System.nanoTime() - start < limitNs);
+        Wait wait = Wait.asLongAs(session, lock.path, () -> !calls.isClosed() && System.nanoTime() - start < limitNs);
         try {
             wait.check();
             return record.read(wait, true);

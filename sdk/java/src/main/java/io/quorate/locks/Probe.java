@@ -7,12 +7,14 @@ import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.net.Proxy;
 import java.net.Socket;
+import java.security.GeneralSecurityException;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.LockSupport;
+import javax.net.ssl.SSLException;
 import javax.net.ssl.SSLParameters;
 import javax.net.ssl.SSLSocket;
 import org.apache.zookeeper.client.ConnectStringParser;
@@ -42,6 +44,9 @@ final class Probe {
 
     private enum Outcome { SERVING, NO_BETTER, CLOSED, UNAVAILABLE }
 
+    /** Why a server grants no session. A rejection of either side's certificate will not end without a change. */
+    record Diagnosis(String text, boolean isRejection) { }
+
     Probe(InetSocketAddress current, ZKClientConfig config, long timeoutNs) {
         this.current = current;
         this.config = config;
@@ -62,20 +67,25 @@ final class Probe {
     }
 
     /** Describes the response of one server, or the reason for its absence, for an error message. */
-    static String explain(InetSocketAddress address, ZKClientConfig config, int timeoutMs, CompletableFuture<Void> closed) {
+    static Diagnosis explain(InetSocketAddress address, ZKClientConfig config, int timeoutMs, CompletableFuture<Void> closed) {
         Socket socket = new Socket(Proxy.NO_PROXY);
         closed.thenRun(() -> discard(socket));
         try {
             String reply = send(socket, address, config, timeoutMs, true);
-            if (reply.isEmpty()) {
-                return "the server has closed the connection: it may require TLS, or have too many clients";
-            }
-            return hasNoQuorum(reply) ? "the server has no quorum" : "the server responds, but has granted no session";
+            String text = reply.isEmpty() ? "the server has closed the connection: it may require TLS, or have too many clients"
+                    : hasNoQuorum(reply) ? "the server has no quorum" : "the server responds, but has granted no session";
+            return new Diagnosis(address + ": " + text, false);
         } catch (IOException | X509Exception error) {
-            return error.toString();
+            return new Diagnosis(address + ": " + error, isRejection(error));
         } finally {
             discard(socket);
         }
+    }
+
+    /** A handshake that merely ends does not count, because a load balancer without servers causes that too. */
+    private static boolean isRejection(Exception error) {
+        return error instanceof X509Exception || error instanceof SSLException
+                && (error.getCause() instanceof GeneralSecurityException || String.valueOf(error).contains("fatal alert"));
     }
 
     Silence.Answers answers() {

@@ -13,9 +13,13 @@ import org.apache.curator.retry.RetryUntilElapsed;
 /**
  * Connects a Curator client that is set up for locks: a session of 10 s, reconnection about once a second, and host names that
  * are resolved for every attempt. TLS and the login come from the variables of the {@code quorate} command.
+ * Unless the program sets the session timeout, jobs hold their locks in a second session of 40 s.
  */
 public final class Quorate {
-    private static final int SESSION_TIMEOUT_MS = 10_000;
+    static final int SESSION_TIMEOUT_MS = 10_000;
+
+    /** Stands for the default while the program sets its options, because Curator's builder does not record which are set. */
+    private static final int UNSET_TIMEOUT_MS = SESSION_TIMEOUT_MS + 1;
     private static final int RETRY_MS = 250;
 
     private Quorate() { }
@@ -68,9 +72,10 @@ public final class Quorate {
         }
 
         /**
-         * Returns a started client that has a session. Close it after its locks.
+         * Returns a started client. Close it after its locks. If no server grants a session within the session timeout,
+         * this logs the cause, and returns a client that keeps connecting.
          *
-         * @throws LockException.Unavailable if no server has granted a session within the session timeout
+         * @throws LockException.Unavailable if there is no session because a certificate was rejected
          * @throws LockException if the login has failed, or a running process owns the ticket file
          * @throws IOException if a file is missing or invalid
          * @throws IllegalArgumentException if a variable or option is invalid, or cannot be honoured
@@ -83,7 +88,7 @@ public final class Quorate {
             String servers = variables.getOrDefault("QUORATE_SERVER", "127.0.0.1:2181");
             CuratorFrameworkFactory.Builder curator = CuratorFrameworkFactory.builder()
                     .connectString(servers.strip().replaceAll("\\s*,\\s*", ","))
-                    .sessionTimeoutMs(SESSION_TIMEOUT_MS).connectionTimeoutMs(SESSION_TIMEOUT_MS)
+                    .sessionTimeoutMs(UNSET_TIMEOUT_MS).connectionTimeoutMs(SESSION_TIMEOUT_MS)
                     .retryPolicy(new RetryUntilElapsed(SESSION_TIMEOUT_MS, RETRY_MS))
                     // The tracker would replace the names with the addresses that the servers have now.
                     .ensembleTracker(false)
@@ -94,7 +99,11 @@ public final class Quorate {
             if (curator.getZookeeperFactory() != factory) {
                 throw new IllegalArgumentException("connect needs its own ZooKeeper factory: omit yours, or build the client");
             }
-            return new Connector(curator, variables).connect(ticketFile);
+            boolean hasDefaultTimeout = curator.getSessionTimeoutMs() == UNSET_TIMEOUT_MS;
+            if (hasDefaultTimeout) {
+                curator.sessionTimeoutMs(SESSION_TIMEOUT_MS);
+            }
+            return new Connector(curator, variables).connect(ticketFile, hasDefaultTimeout);
         }
     }
 }

@@ -38,9 +38,15 @@ final class Session {
     });
 
     private static final Map<CuratorZookeeperClient, Session> SESSIONS = new ConcurrentHashMap<>();
+    /** Leaves a long session time to reconnect after an outage of half its timeout. */
+    private static final long HEARTBEAT_MAX_NS = 2_000_000_000;
+    private static final String ENSEMBLE = "/zookeeper/ensemble";
     private static final int CACHED_MAX = 1024;
     private static final int WARNINGS_MAX = 64;
+    private static final int DIAGNOSIS_MS = 1000;
 
+    /** This is a {@link JobSession}. */
+    final boolean isForJobs;
     final Monitor monitor = new Monitor(this);
     final Failover failover = new Failover(this);
     final LocalQueues queues = new LocalQueues();
@@ -66,16 +72,21 @@ final class Session {
     private volatile ZooKeeper lastHandle;
     private volatile CompletableFuture<Thread> eventThread;
 
-    private Session(CuratorFramework client) {
+    private Session(CuratorFramework client, boolean isForJobs) {
         this.client = client;
+        this.isForJobs = isForJobs;
     }
 
     static Session of(CuratorFramework client) {
+        return of(client, false);
+    }
+
+    static Session of(CuratorFramework client, boolean isForJobs) {
         if (client.getState() != CuratorFrameworkState.STARTED) {
             throw new IllegalStateException("cannot use a lock: the Curator client is not started");
         }
         return SESSIONS.computeIfAbsent(client.getZookeeperClient(), key -> {
-            Session session = new Session(client);
+            Session session = new Session(client, isForJobs);
             THREADS.execute(session::beat);
             THREADS.execute(session.monitor);
             return session;
@@ -163,6 +174,26 @@ final class Session {
         return new LockException.Unavailable(what + ": the ensemble has not answered in time; check " + servers());
     }
 
+    /** Logs why a call is waiting, if no server has responded for a timeout. Returns true if so. */
+    boolean reportOutage(String path) {
+        long silentNs = Clock.now() - answeredAt;
+        if (silentNs < linkTimeoutNs()) {
+            return false;
+        }
+        THREADS.execute(() -> {
+            String cause = lastHandle instanceof Handle own && own.servers().last() != null ? " (" + Probe.explain(
+                    own.servers().last(), own.getClientConfig(), DIAGNOSIS_MS, new CompletableFuture<>()).text() + ")" : "";
+            Tenure.LOG.warn("still waiting for {}: no server of {} has responded for {} s{}", path, servers(),
+                    NANOSECONDS.toSeconds(silentNs), cause);
+        });
+        return true;
+    }
+
+    /** Returns the timeout by which silence is judged. A job session must reconnect as quickly as an ordinary one. */
+    long linkTimeoutNs() {
+        return isForJobs ? Math.min(timeoutNs(), Quorate.SESSION_TIMEOUT_MS * 1_000_000L) : timeoutNs();
+    }
+
     boolean isSteady() {
         return streak > 3;
     }
@@ -246,9 +277,13 @@ final class Session {
         ZooKeeper handle = handle();
         boolean isQuorate;
         try {
-            // Only Quorate has this virtual znode. A chroot hides it, which is safe.
+            // Only Quorate has this virtual znode. The chroot of a program's own client hides it, which is safe.
             Stat stat = new Stat();
-            handle.getData("/zookeeper/ensemble", false, stat);
+            if (handle instanceof Handle own) {
+                stat = own.statOutsideChroot(ENSEMBLE);
+            } else {
+                handle.getData(ENSEMBLE, false, stat);
+            }
             isQuorate = stat.getCzxid() == 0;
         } catch (KeeperException.NoNodeException | KeeperException.NoAuthException error) {
             isQuorate = false;
@@ -272,10 +307,13 @@ final class Session {
         }
         synchronized (this) {
             streak = handle == confirmed ? streak + 1 : 1;
+            if (handle instanceof Handle own) {
+                evidence.openedAfter = own.createdAt;
+            }
             evidence.add(handle.getSessionId(), negotiatedNs, sent, answered, isQuorate);
             confirmed = handle;
             notifyAll();
-            return evidence.timeoutNs / (isQuorate ? 6 : 12);
+            return isQuorate ? Math.min(evidence.timeoutNs / 6, HEARTBEAT_MAX_NS) : evidence.timeoutNs / 12;
         }
     }
 }

@@ -16,7 +16,7 @@ import org.apache.zookeeper.client.ZKClientConfig;
 import org.apache.zookeeper.data.Stat;
 
 /** Resumes the session of a process that has exited, and closes it. After any failure, the session expires as usual. */
-final class Takeover implements Runnable {
+final class Takeover {
     /** How long recording the cause may delay the release of the locks. */
     private static final long REPORT_MS = 1000;
     private static final long POLL_MS = 5;
@@ -38,8 +38,8 @@ final class Takeover implements Runnable {
         this.identities = identities;
     }
 
-    @Override
-    public void run() {
+    /** Returns false if no server has responded within the timeout. */
+    boolean attempt() {
         CompletableFuture<Boolean> resumed = new CompletableFuture<>();
         try {
             ZooKeeper handle = new ZooKeeper(servers, timeoutMs, event -> {
@@ -48,14 +48,17 @@ final class Takeover implements Runnable {
                 }
             }, ticket.session, ticket.password, false, new Servers(servers, tls), config);
             identities.forEach(identity -> handle.addAuthInfo(identity.getScheme(), identity.getAuth()));
-            if (resumed.completeOnTimeout(false, timeoutMs, MILLISECONDS).join()) {
+            Boolean isResumed = resumed.completeOnTimeout(null, timeoutMs, MILLISECONDS).join();
+            if (Boolean.TRUE.equals(isResumed)) {
                 Tenure.LOG.info("closing the session 0x{}, whose process has exited", Long.toHexString(ticket.session));
                 CompletableFuture.runAsync(() -> reportKilled(handle), Session.THREADS).exceptionally(error -> null)
                         .completeOnTimeout(null, REPORT_MS, MILLISECONDS).join();
             }
             close(handle);
+            return isResumed != null;
         } catch (IOException | InterruptedException | RuntimeException error) {
             Tenure.LOG.warn("cannot close the session 0x{}, so it has to expire", Long.toHexString(ticket.session), error);
+            return true;
         }
     }
 

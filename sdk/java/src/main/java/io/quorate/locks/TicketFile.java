@@ -32,13 +32,16 @@ final class TicketFile {
     /** Closing any descriptor of a file releases the process's lock on it, so these are kept from the garbage collector. */
     private static final List<FileChannel> CHANNELS = new ArrayList<>();
 
+    /** The claimed file, whose lock also protects the ticket of the job session. */
+    private final Path claimed;
     private final Path path;
     private final CuratorFramework client;
     /** A new {@code FILE.lock} proves nothing, because a running owner may hold one that has been deleted. */
     private final boolean hadLockFile;
     private long written;
 
-    private TicketFile(Path path, CuratorFramework client, boolean hadLockFile) {
+    private TicketFile(Path claimed, Path path, CuratorFramework client, boolean hadLockFile) {
+        this.claimed = claimed;
         this.path = path;
         this.client = client;
         this.hadLockFile = hadLockFile;
@@ -58,7 +61,7 @@ final class TicketFile {
                         + "give each client its own ticket file", null);
             }
             OWNERS.put(path, client);
-            return new TicketFile(path, client, hadLockFile);
+            return new TicketFile(path, path, client, hadLockFile);
         } catch (IOException error) {
             throw new IOException("cannot use the ticket file " + named + " (" + error + "): "
                     + "name a file in a writable directory", error);
@@ -83,6 +86,24 @@ final class TicketFile {
         }
     }
 
+    /** Returns {@code FILE.job}, which holds the ticket of the {@link JobSession}. */
+    TicketFile forJobs() {
+        return new TicketFile(claimed, Path.of(claimed + ".job"), client, hadLockFile);
+    }
+
+    /** Deletes the previous owner's ticket, which the next owner would otherwise take for one of this process. */
+    void discardPrevious() {
+        synchronized (TicketFile.class) {
+            try {
+                if (written == 0 && OWNERS.get(claimed) == client) {
+                    Files.deleteIfExists(path);
+                }
+            } catch (IOException error) {
+                Tenure.LOG.warn("cannot delete the outdated ticket {}: {}", path, error.toString());
+            }
+        }
+    }
+
     /** Returns the ticket of the previous owner. */
     Optional<Ticket> read() {
         try {
@@ -90,7 +111,7 @@ final class TicketFile {
             if (ticket.isEmpty()) {
                 Tenure.LOG.warn("{} is damaged or was not written by Java, so its session has to expire", path);
             } else if (!hadLockFile) {
-                Tenure.LOG.warn("{}.lock was deleted, so its owner may be running, and its session has to expire", path);
+                Tenure.LOG.warn("{}.lock was deleted, so its owner may be running, and its session has to expire", claimed);
                 return Optional.empty();
             }
             return ticket;
@@ -105,7 +126,7 @@ final class TicketFile {
     void write(ZooKeeper handle) {
         Path unfinished = Path.of(path + ".new");
         synchronized (TicketFile.class) {
-            if (handle.getSessionId() == written || OWNERS.get(path) != client) {
+            if (handle.getSessionId() == written || OWNERS.get(claimed) != client) {
                 return;
             }
             try {

@@ -21,11 +21,13 @@ final class Wait {
     boolean isBlocked;
 
     private final Session session;
+    private final String path;
     private final Thread caller = Thread.currentThread();
     private final long start = System.nanoTime();
     /** An additional condition for waiting, which is polled, or null. */
     private final BooleanSupplier mayContinue;
     private volatile boolean isCancelled;
+    private boolean hasReportedOutage;
 
     /** The time is up, or the acquisition was cancelled. */
     static final class Over extends Exception {
@@ -40,18 +42,19 @@ final class Wait {
         }
     }
 
-    Wait(Session session, long limitNs) {
-        this(session, limitNs, null);
+    Wait(Session session, String path, long limitNs) {
+        this(session, path, limitNs, null);
     }
 
-    private Wait(Session session, long limitNs, BooleanSupplier mayContinue) {
+    private Wait(Session session, String path, long limitNs, BooleanSupplier mayContinue) {
         this.session = session;
+        this.path = path;
         this.limitNs = limitNs;
         this.mayContinue = mayContinue;
     }
 
-    static Wait asLongAs(Session session, BooleanSupplier condition) {
-        return new Wait(session, FOREVER, condition);
+    static Wait asLongAs(Session session, String path, BooleanSupplier condition) {
+        return new Wait(session, path, FOREVER, condition);
     }
 
     void wake() {
@@ -72,6 +75,9 @@ final class Wait {
         long remainingNs = (isTaken ? limitNs : Math.max(limitNs, session.timeoutNs())) - (System.nanoTime() - start);
         if (isCancelled || remainingNs <= 0 || mayContinue != null && !mayContinue.getAsBoolean()) {
             throw new Over(isTaken);
+        }
+        if (!hasReportedOutage && System.nanoTime() - start >= session.linkTimeoutNs()) {
+            hasReportedOutage = session.reportOutage(path);
         }
         // Nothing wakes this thread when the condition changes, or when the servers answer again.
         boolean mustPoll = mayContinue != null || isBlocked && !isTaken && limitNs != FOREVER;

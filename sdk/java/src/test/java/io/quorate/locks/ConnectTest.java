@@ -1,6 +1,7 @@
 package io.quorate.locks;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
@@ -12,8 +13,12 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Duration;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import org.apache.curator.framework.CuratorFramework;
+import org.apache.zookeeper.ZooDefs;
+import org.apache.zookeeper.ZooKeeper;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -22,11 +27,14 @@ class ConnectTest extends ServerTestBase {
     @TempDir
     Path directory;
 
-    /** Holds a lock with a ticket file, in a session that outlasts the test's waits. */
+    /** Holds a lock, or with a third argument a job, with a ticket file, in a session that outlasts the test's waits. */
     public static void main(String[] arguments) throws Exception {
         ProcessHandle.current().parent().orElseThrow().onExit().thenRun(() -> Runtime.getRuntime().halt(1));
-        CuratorFramework own = new Quorate.Builder(Map.of()).servers(arguments[0]).ticketFile(Path.of(arguments[1]))
-                .curator(curator -> curator.sessionTimeoutMs(40_000)).connect();
+        Quorate.Builder builder = new Quorate.Builder(Map.of()).servers(arguments[0]).ticketFile(Path.of(arguments[1]));
+        if (arguments.length > 2) {
+            new PeriodicJob(builder.connect(), "/job").runOnce("a", run -> Jvm.ignoreSignal());
+        }
+        CuratorFramework own = builder.curator(curator -> curator.sessionTimeoutMs(40_000)).connect();
         new DistributedLock(own, "/lock").run(held -> Jvm.ignoreSignal());
     }
 
@@ -36,6 +44,10 @@ class ConnectTest extends ServerTestBase {
 
     private static long sessionOf(CuratorFramework own) throws Exception {
         return own.getZookeeperClient().getZooKeeper().getSessionId();
+    }
+
+    private long ownerOf(String path) throws Exception {
+        return client.checkExists().forPath(firstContender(path)).getEphemeralOwner();
     }
 
     @Test
@@ -92,12 +104,75 @@ class ConnectTest extends ServerTestBase {
     }
 
     @Test
-    void anUnreachableEnsembleIsNamedWithItsCause() {
+    void aClientStartsDuringAnOutageAndTakesOverAfterIt() throws Exception {
+        Path ticket = directory.resolve("ticket");
+        try (Jvm owner = new Jvm(ConnectTest.class, quorate.connect(), ticket.toString())) {
+            owner.signal("KILL");
+            owner.assertExit(137);
+        }
         QuorateExtension.Link link = quorate.link();
         link.cut();
-        String message = assertThrows(LockException.Unavailable.class,
-                configured().servers(link.connect()).curator(curator -> curator.sessionTimeoutMs(2000))::connect).getMessage();
-        assertTrue(message.contains(link.connect()) && !message.contains("no response"), message);
+        CuratorFramework own = closeLater(configured().servers(link.connect()).ticketFile(ticket)
+                .curator(curator -> curator.sessionTimeoutMs(1000)).connect());
+        CompletableFuture<Boolean> waiter = spawn(() -> new DistributedLock(own, "/lock").call(held -> true));
+        link.heal();
+        // The dead owner's session would last for 40 s.
+        assertTrue(waiter.get(25, SECONDS));
+    }
+
+    @Test
+    void aLongJobGetsASecondSessionThatSharesLaterLoginsAndEndsWithTheClient() throws Exception {
+        Path ticket = directory.resolve("ticket");
+        client.create().forPath("/root", new byte[0]);
+        CuratorFramework own = closeLater(configured().servers(quorate.connect() + "/root").ticketFile(ticket)
+                .curator(curator -> curator.namespace("billing")).connect());
+        PeriodicJob job = new PeriodicJob(own, "/job");
+        String path = "/root/billing/job/lock";
+        job.runOnce(Duration.ofSeconds(59), run -> assertEquals(sessionOf(own), ownerOf(path)));
+        assertFalse(Files.exists(Path.of(ticket + ".job")));
+        JobWork inSecondSession = run -> {
+            assertNotEquals(sessionOf(own), ownerOf(path));
+            assertEquals(ownerOf(path), Ticket.parse(Files.readString(Path.of(ticket + ".job"))).orElseThrow().session);
+            new DistributedLock(own, "/inner").run(held -> assertEquals(sessionOf(own), ownerOf("/root/billing/inner")));
+        };
+        assertTrue(job.runOnce("a", inSecondSession));
+        own.getZookeeperClient().getZooKeeper().addAuthInfo("digest", "ann:secret".getBytes(UTF_8));
+        own.setACL().withACL(ZooDefs.Ids.CREATOR_ALL_ACL).forPath("/job");
+        assertTrue(job.runOnce("b", inSecondSession));
+        Session second = JobSession.of(own);
+        ZooKeeper expired = second.handle();
+        assertEquals(40_000, expired.getSessionTimeout());
+        quorate.expire(expired.getSessionId());
+        assertTrue(job.runOnce("c", inSecondSession));
+        ZooKeeper last = second.handle();
+        own.close();
+        await(() -> !last.getState().isAlive());
+    }
+
+    @Test
+    void anExplicitTimeoutAlsoAppliesToJobs() throws Exception {
+        CuratorFramework own = closeLater(configured().curator(curator -> curator.sessionTimeoutMs(10_000)).connect());
+        assertTrue(new PeriodicJob(own, "/job").runOnce("a", run -> assertEquals(sessionOf(own), ownerOf("/job/lock"))));
+    }
+
+    @Test
+    void aDeadOwnersJobSessionIsClosedToo() throws Exception {
+        Path ticket = directory.resolve("ticket");
+        try (Jvm owner = new Jvm(ConnectTest.class, quorate.connect(), ticket.toString(), "job")) {
+            owner.signal("KILL");
+            owner.assertExit(137);
+        }
+        CuratorFramework own = closeLater(configured().ticketFile(ticket).connect());
+        assertTrue(spawn(() -> new PeriodicJob(own, "/job").runOnce("a", run -> assertEquals(2, run.attempt())))
+                .get(25, SECONDS));
+    }
+
+    @Test
+    void theJobTicketOfAnOwnerThatMayBeRunningIsNotLeftForTheNextStart() throws Exception {
+        Path ticket = directory.resolve("ticket");
+        Path copied = Files.writeString(Path.of(ticket + ".job"), new Ticket(1, new byte[16]).encode());
+        configured().ticketFile(ticket).connect().close();
+        assertFalse(Files.exists(copied));
     }
 
     @Test

@@ -3,6 +3,7 @@ package io.quorate.locks;
 import static io.quorate.locks.ServerTestBase.failureOf;
 import static io.quorate.locks.ServerTestBase.spawn;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
@@ -86,8 +87,8 @@ class SecurityTest {
         Process server = serve("ssl.enabledProtocols=TLSv1.3");
         try (CuratorFramework client = new Quorate.Builder(variables()).connect()) {
             String reply = Probe.explain(new InetSocketAddress("localhost", port),
-                    client.getZookeeperClient().getZooKeeper().getClientConfig(), 60_000, new CompletableFuture<>());
-            assertTrue(reply.startsWith("the server responds"), reply);
+                    client.getZookeeperClient().getZooKeeper().getClientConfig(), 60_000, new CompletableFuture<>()).text();
+            assertTrue(reply.contains("the server responds"), reply);
         } finally {
             server.destroyForcibly().waitFor();
         }
@@ -103,6 +104,9 @@ class SecurityTest {
         try {
             assertTrue(connect(Map.of()).join().contains("x509"));
             CompletableFuture<List<String>> wrongName = connect(Map.of("QUORATE_SERVER_NAME", "other.invalid"));
+            assertEquals(0, quorate("certs", "init", "--dir", "other", "localhost").waitFor());
+            CompletableFuture<List<String>> wrongCa = connect(Map.of("QUORATE_CA", directory + "/other/ca.pem"));
+            CompletableFuture<List<String>> wrongClient = connect(Map.of("QUORATE_CERT", directory + "/other/client.pem"));
             String both = Files.readString(directory.resolve("certs/client.pem"));
             int key = both.indexOf("-----BEGIN PRIVATE");
             assertTrue(connect(Map.of("QUORATE_CERT", file("tls.crt", both.substring(0, key)),
@@ -116,6 +120,8 @@ class SecurityTest {
             assertTrue(refusal.contains("cannot log in"), refusal);
             String mismatch = failureOf(wrongName).getMessage();
             assertTrue(mismatch.contains("matching other.invalid"), mismatch);
+            assertInstanceOf(LockException.Unavailable.class, failureOf(wrongCa));
+            assertInstanceOf(LockException.Unavailable.class, failureOf(wrongClient));
         } finally {
             server.destroyForcibly().waitFor();
         }
