@@ -64,7 +64,7 @@ integration: binary
 ensemble *arguments: binary
     cargo test --workspace --test end_to_end -- --include-ignored --skip upgrade:: {{ if arguments == "" { "ensemble::" } else { arguments } }}
 
-# Test a rolling upgrade from a commit, a downgrade and a second upgrade under load: `just upgrade e173235`
+# Test a rolling upgrade from a commit, a downgrade and a second upgrade under load: `just upgrade 66490ce`
 upgrade commit:
     .ci/suite upgrade {{commit}}
 
