@@ -1,14 +1,11 @@
 """The behaviour vectors that Rust and all three libraries share. sdk/README.md describes them."""
 
 import json
-from datetime import datetime
 from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
 from quorate_locks import Lock
-from quorate_locks._job_record import JobRecord
-from quorate_locks._periods import Period, Schedule, order
 from quorate_locks._session import Evidence
 from quorate_locks._silence import Silence
 from quorate_locks._tenure import Tenure
@@ -18,10 +15,6 @@ VECTORS = json.loads((Path(__file__).parents[2] / "behaviour-v1.json").read_text
 
 def each(key):
     return pytest.mark.parametrize("vector", VECTORS[key], ids=lambda it: it.get("name"))
-
-
-def parse(record):
-    return JobRecord.parse("/job", record and json.dumps(record).encode())
 
 
 @each("lease")
@@ -62,32 +55,3 @@ def test_silence(vector):
         for at in range(span["from"], span["until"], 100):
             times[silence.observe(at, span["link"], span["answers"] == "other", vector["timeout"])].append(at)
     assert (times["probe"], times["move"]) == (vector["probes"], vector["moves"])
-
-
-@each("periods")
-def test_periods(vector):
-    schedule, at = Schedule.of(vector["interval"], vector["offset"]), datetime.fromisoformat(vector["at"])
-    period = schedule.period(at.timestamp(), "/job", vector.get("zone"))
-    assert period == (vector["name"], vector.get("utcName"), vector["left"])
-
-
-def test_order():
-    ranked = [(rank, order(name)) for rank, names in enumerate(VECTORS["order"]) for name in names]
-    for rank, key in ranked:
-        assert all((key < other, key == other) == (rank < it, rank == it) for it, other in ranked)
-
-
-@each("decisions")
-def test_decisions(vector):
-    record, due = parse(vector["record"]), Period(vector["due"])
-    chosen, retry_in_s = record.next(due), record.retry_in_s(30, datetime.fromisoformat("2026-12-22T00:00:20Z"))
-    found = record.covers(due), chosen and chosen.name, retry_in_s * 1000
-    assert found == (vector["covered"], vector["next"], vector["retryIn"])
-
-
-@each("attempts")
-def test_attempts(vector):
-    record, at = parse(vector["record"]), datetime.fromisoformat("2026-12-22T03:00:00Z")
-    begun = record.begun(Schedule.of(86400, 0).period(at.timestamp(), "/job", record.zone), "b", 8, at)
-    assert json.loads(begun.encode()) == vector["begun"]
-    assert json.loads(begun.ended(vector["outcome"], "no route", 2.25).encode()) == vector["ended"]

@@ -1,16 +1,26 @@
-"""A periodic job on a server. test_behaviour.py covers its decisions."""
+"""A periodic job on a server. test_job_rules.py covers its decisions, and test_job_contract.py the contract's rules."""
 
 import asyncio
 import json
 import subprocess
 import threading
 import time
-from datetime import datetime, timedelta
+from datetime import timedelta
 
 import pytest
-from quorate_locks import Election, IncompatiblePath, Lock, LockLost, NotAcquired, PeriodicJob, Stopped, Unavailable
-from quorate_locks._job_record import JobRecord
-from quorate_locks._periods import Schedule
+from kazoo.exceptions import NoAuthError
+from kazoo.security import make_acl, make_digest_acl
+from quorate_locks import (
+    Election,
+    IncompatiblePath,
+    Lock,
+    LockLost,
+    Months,
+    NotAcquired,
+    PeriodicJob,
+    Stopped,
+    Unavailable,
+)
 from quorate_locks.testing import find_binary
 from support import LIMIT_S, contenders, logged, occupy, record, revoke, wait_for_children, wait_until
 
@@ -27,22 +37,14 @@ def test_one_of_many_hosts_runs_a_period(connect, path, spawn):
     assert jobs[0].status() is None
     calls = [spawn(job.run_once, "2026-W10", runs.append) for job in jobs * 3]
     assert sorted(it.result(LIMIT_S) for it in calls) == [False] * 8 + [True]
-    assert not jobs[0].run_once("2026-W9", never)
+    assert not jobs[0].run_once("2026-W010", never)
     [run], status = runs, jobs[1].status()
     assert (run.period, run.attempt, run.token) == ("2026-W10", 1, status.token)
     assert (status.state, status.identity, status.last_done) == ("done", "host", "2026-W10")
 
 
-def test_an_interval_skips_the_next_period_and_refuses_a_later_one(client, path):
-    job = PeriodicJob(client, path)
-    assert job.run_once("2069-12-07", lambda _: None) and not job.run_once(AGE, never)
-    assert job.run_once("2069-12-08", lambda _: None)
-    with pytest.raises(IncompatiblePath, match="check the clocks and whether the interval has changed"):
-        job.run_once(AGE, never)
-
-
 def test_a_waiting_host_retries_a_failure_and_keeps_unknown_fields(client, connect, path, spawn):
-    client.create(path, b'{"recipe":"periodic-job","future":[null]}')
+    client.create(f"{path}/periods", b'{"version":1,"future":[null]}', makepath=True)
     job, waiters, seen = PeriodicJob(client, path), [], []
 
     def fail(_run):
@@ -54,7 +56,7 @@ def test_a_waiting_host_retries_a_failure_and_keeps_unknown_fields(client, conne
         job.run_once("1", fail)
     assert waiters[0].result(LIMIT_S)
     assert [(it.state, it.attempt, it.error) for it in seen] == [("running", 2, "OSError: no route")]
-    assert job.status().error is None and record(client, path)["future"] == [None]
+    assert job.status().error is None and record(client, f"{path}/periods")["future"] == [None]
 
 
 def test_work_that_returns_after_its_stop_signal_is_not_done(client, path):
@@ -62,19 +64,6 @@ def test_work_that_returns_after_its_stop_signal_is_not_done(client, path):
     with pytest.raises(Stopped):
         job.run_once("1", lambda run: (revoke(client, f"{path}/lock"), run.stopping.wait(LIMIT_S)))
     assert (job.status().state, job.status().attempt) == ("stopped", 0)
-
-
-def test_a_runner_that_has_lost_the_lock_records_nothing(client, connect, path, spawn):
-    def lose(_run):
-        for name in client.get_children(f"{path}/lock"):
-            client.delete(f"{path}/lock/{name}")
-        assert spawn(other.run_once, "2", lambda _: None).result(LIMIT_S)
-
-    other = PeriodicJob(connect(), path)
-    with pytest.raises(LockLost):
-        PeriodicJob(client, path).run_once("1", lose)
-    client.sync(path)
-    assert (other.status().period, other.status().state) == ("2", "done")
 
 
 def test_a_result_is_recorded_after_a_reconnect(ensemble, dial, path):
@@ -87,24 +76,6 @@ def test_a_result_is_recorded_after_a_reconnect(ensemble, dial, path):
         threading.Timer(0.2, link.heal).start()
 
     assert PeriodicJob(client, path).run_once("1", disconnect) and record(client, path)["state"] == "done"
-
-
-def test_work_that_finishes_after_its_lease_is_done_if_its_znode_survives(ensemble, client, dial, path):
-    link, lock = ensemble.link(), f"{path}/lock"
-    job = PeriodicJob(dial(link.connect, timeout=4), path, exit_on_overrun=False)
-
-    def work(_run):
-        link.cut()
-        # A persistent znode stands for a session that the servers keep through their own outage.
-        [holder], replacement = contenders(client, lock), client.transaction()
-        replacement.delete(f"{lock}/{holder}")
-        replacement.create(f"{lock}/{holder}")
-        replacement.commit()
-        wait_until(lambda: client.get_children(lock) == [holder])
-        link.heal()
-
-    assert job.run_once("1", work) and job.status().state == "done"
-    wait_for_children(client, lock, 0)
 
 
 def test_a_name_waits_through_an_outage_and_an_interval_gives_up(ensemble, client, dial, path, spawn):
@@ -203,18 +174,32 @@ def test_the_cli_shares_the_job(ensemble, client, zone):
     assert record(client, path)["zone"] == zone and cli(path, "/bin/sh", "-c", "exit 3") == 0
 
 
-def test_a_posix_rule_names_the_local_day_and_an_unknown_zone_is_refused():
-    daily, at = Schedule.of(timedelta(days=1), 0), datetime.fromisoformat("2027-07-01T22:30Z").timestamp()
-    assert daily.period(at, "/job", "CET-1CEST,M3.5.0,M10.5.0/3") == ("2027-07-02", "2027-07-01", 23.5 * 3600)
-    for zone in ("Mars", "../Mars", "Mars/Olympus", ""):
-        with pytest.raises(IncompatiblePath, match="time zone"):
-            daily.period(at, "/job", zone)
+@pytest.mark.parametrize("znode", ["", "/periods"])
+def test_an_unreadable_record_is_refused(client, path, znode):
+    path = f"/unreadable{len(znode)}"
+    client.create(path + znode, makepath=True)
+    for data in [b"{}", b"5", b"\xff", b'{"recipe":"periodic-job","period":"1"}', b'{"version":2}']:
+        client.set(path + znode, data)
+        with pytest.raises(IncompatiblePath):
+            PeriodicJob(client, path).run_once("1", never)
 
 
-@pytest.mark.parametrize("data", [b"{}", b"5", b"\xff", b'{"recipe":"periodic-job","period":"1"}'])
-def test_an_unreadable_record_is_refused(data):
+@pytest.mark.parametrize("name", ["1f__lock__", "_c_1f-lock-"])
+def test_a_plain_locks_path_is_refused_and_stays_untouched(client, path, name):
+    contender = occupy(client, path, name)
     with pytest.raises(IncompatiblePath):
-        JobRecord.parse("/job", data)
+        PeriodicJob(client, path).run_once("1", never)
+    assert client.get_children(path) == [contender.rpartition("/")[2]] and not client.get(path)[0]
+
+
+def test_the_history_is_protected_like_the_job(connect, path):
+    client, acl = connect(auth_data=[("digest", "bob:secret")]), [make_digest_acl("bob", "secret", all=True)]
+    client.create(path, acl=acl)
+    assert PeriodicJob(client, path).run_once("1", lambda _: None) and client.get_acls(f"{path}/periods")[0] == acl
+    client.create(f"{path}-closed/lock", makepath=True)
+    client.set_acls(f"{path}-closed", [make_acl("world", "anyone", read=True, write=True)])
+    with pytest.raises(NoAuthError, match="CREATE"):
+        PeriodicJob(client, f"{path}-closed").run_once("1", never)
 
 
 def test_misuse_is_an_error_and_completes_no_period(client, path):
@@ -223,11 +208,16 @@ def test_misuse_is_an_error_and_completes_no_period(client, path):
         PeriodicJob(client, f"{path}-lock").run(1, never)
     assert not client.get_children(f"{path}-lock")
     job = PeriodicJob(client, path)
-    for period, offset in [("", 0), ("1", 5), (0, 0), (timedelta(seconds=1.5), 0), (60, 60)]:
+    names = [("", 0), ("1", 5), ("x" * 257, 0), ("\udc80", 0)]
+    months = [(Months(0), 0), (Months(1.5), 0), (Months(1), timedelta(days=28))]
+    for period, offset in [*names, *months, (0, 0), (timedelta(seconds=1.5), 0), (60, 60), (60, -1)]:
         with pytest.raises(ValueError, match="not valid"):
             job.run_once(period, never, offset=offset)
-    with pytest.raises(ValueError, match="not valid"):
-        PeriodicJob(client, path, retry_after=-1)
+    for options in [{"retry_after": -1}, {"zone": ""}, {"zone": "Asia/Tokyo"}]:
+        with pytest.raises(ValueError, match="not valid"):
+            PeriodicJob(client, path, **options).run_once(3600, never)
+    with pytest.raises(IncompatiblePath, match="Mars"):
+        PeriodicJob(client, path, zone="Mars").run(AGE, never)
     forgotten = asyncio.sleep(0)
     with pytest.raises(TypeError, match="run_async"):
         job.run(1, lambda _: forgotten)

@@ -21,6 +21,13 @@ with Lock(connect(servers, ticket_file=ticket, timeout=40), path).hold():
     sys.stdin.read()
     os._exit(0)
 """
+RUNNER = """
+import sys
+from quorate_locks import PeriodicJob, connect
+
+servers, ticket, path = sys.argv[1:]
+PeriodicJob(connect(servers, ticket_file=ticket), path).run_once("1", lambda _: (print(flush=True), input()))
+"""
 JAVA_LOCK = (
     "import fcntl, sys; fcntl.lockf(f := open(sys.argv[1], 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB); print(); input()"
 )
@@ -75,6 +82,20 @@ def test_a_paused_owner_keeps_its_lock_and_a_dead_one_loses_it(start, dial, ense
     assert not contenders(client, path) and record(client, path)["token"]
     wait_until(lambda: b"killed" in cli(ensemble, "who", path, "--history").stdout)
     assert take(Lock(successor, path), 0) and os.stat(ticket).st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_the_ticket_covers_the_jobs_session(dial, ensemble, client, ticket, path, is_copy):
+    command = [sys.executable, "-c", RUNNER, ensemble.connect, ticket, path]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as runner:
+        assert runner.stdout.readline() and ticket.with_suffix(".job").stat().st_mode & 0o777 == 0o600
+        kill(runner)
+    if is_copy:
+        ticket.with_suffix(".lock").unlink()
+    # The second start must not trust what the first did not.
+    for _ in range(2):
+        dial(ensemble.connect, ticket_file=ticket).stop()
+        assert bool(contenders(client, f"{path}/lock")) == is_copy
 
 
 def test_the_cli_closes_a_dead_owners_session(start, ensemble, client, ticket, path):

@@ -5,6 +5,7 @@ from ._callback import StopCallback
 from ._connect import connect
 from ._election import Election
 from ._errors import (
+    ClockSkew,
     Deadlock,
     IncompatiblePath,
     InvalidSettings,
@@ -14,18 +15,21 @@ from ._errors import (
     Stopped,
     TicketInUse,
     Unavailable,
+    UnknownPeriod,
     UnusableClient,
 )
 from ._hold import Hold
 from ._job import PeriodicJob
-from ._job_record import JobStatus
 from ._leader import Leader
 from ._lease import AsyncLease, Lease
 from ._lock import Lock
+from ._plan import Months
+from ._rules.latest import JobStatus
 
 __all__ = [
     "AsyncJobRun",
     "AsyncLease",
+    "ClockSkew",
     "Deadlock",
     "Election",
     "Hold",
@@ -38,12 +42,14 @@ __all__ = [
     "Lock",
     "LockError",
     "LockLost",
+    "Months",
     "NotAcquired",
     "PeriodicJob",
     "StopCallback",
     "Stopped",
     "TicketInUse",
     "Unavailable",
+    "UnknownPeriod",
     "UnusableClient",
     "connect",
 ]

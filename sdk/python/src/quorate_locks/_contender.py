@@ -82,7 +82,11 @@ class _Contender:
                 reason = tenure.runtime.connection.why_closed
                 raise exceptions.ConnectionClosedError(f"cannot acquire {self._path}: {reason}")
             try:
-                if tenure.wake not in self._line.seated:
+                if tenure.before_queue:
+                    if await tenure.before_queue():
+                        self._is_try = tenure.is_late = True
+                    tenure.before_queue = None
+                elif tenure.wake not in self._line.seated:
                     await self._wait_for_seat()
                 elif await self._advance():
                     return True

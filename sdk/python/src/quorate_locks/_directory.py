@@ -57,15 +57,6 @@ class Directory:
     def read_child(self, name: str, wake: Signal | None = None) -> Response:
         return self._requests.read(wire.GetData, f"{self._path}/{name}", wake)
 
-    def read_parent(self) -> Response:
-        """Reads the record of the job that this lock belongs to."""
-        return self._requests.read(wire.GetData, self._path.rpartition("/")[0])
-
-    async def write_parent(self, name: str, data: bytes, version: int) -> int:
-        """Replaces the job's record, if it is unchanged and the child `name` exists. Returns its new version."""
-        update = wire.SetData(self._path.rpartition("/")[0], data, version)
-        return int((await outcome(self._transact([self._check(name), update])))[1].version)
-
     def create_children(self, prefixes: list[str], identity: str) -> Response:
         """Sends one transaction. Pass its response to `outcome`."""
         data, mode = identity.encode(), _EPHEMERAL_SEQUENTIAL

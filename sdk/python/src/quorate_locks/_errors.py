@@ -24,7 +24,15 @@ class TicketInUse(LockError):
 
 
 class IncompatiblePath(LockError):
-    """The path belongs to another recipe, holds data that a lock would overwrite, or a job's future period."""
+    """The path belongs to another recipe, or holds data that a lock would overwrite, or a job's zone is unknown."""
+
+
+class UnknownPeriod(LockError):
+    """The job's record cannot tell whether the period is done, so the work did not start."""
+
+
+class ClockSkew(LockError):
+    """By the servers' time, the period has not begun or is over, so the work did not start."""
 
 
 class Stopped(LockError):

@@ -46,7 +46,7 @@ class JobSession:
                     self._ticket.follow(self._second.client, JOB)
             # The program may have changed these since.
             second = self._second.client
-            second.hosts, second.default_acl = first.hosts, first.default_acl
+            second.hosts = first.hosts
             for credential in first.auth_data - second.auth_data:
                 second.add_auth_async(*credential)
             return second

@@ -100,6 +100,11 @@ def _child(name: str) -> Child | None:
     return Child(number, name, word is not None, recipe, sees, key if key <= number else 0)
 
 
+def is_contender(name: str) -> bool:
+    """Returns true for the znode of a known library's lock or election."""
+    return bool((child := _child(name)) and (child.is_known or child.sees))
+
+
 def queue(path: str, names: list[str], record: Record) -> list[Child]:
     """Returns the numbered children in order, except companions. Raises if a child belongs to another recipe."""
     children = []

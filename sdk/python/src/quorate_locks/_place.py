@@ -41,7 +41,7 @@ class Place:
 
     def create(self) -> Response:
         target, mark = self._target, f"_c_{_layout.tag_of_identity(self._identity)}{os.urandom(8).hex()}-"
-        self._sender = self._session.connected_id
+        self._sender, self._tenure.queued_at = self._session.connected_id, now()
         self.prefixes = _layout.prefixes(target.recipe, target.naming, mark, self._sender, self._line.queue)
         self._is_unsure, self.owner, self.token, self._successor = True, 0, 0, None
         return self._directory.create_children(self.prefixes, self._identity)

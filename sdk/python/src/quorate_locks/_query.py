@@ -26,18 +26,24 @@ class Query[T]:
         runtime.start(self._run())
 
     def get(self) -> T:
+        self.wait()
+        return self.result()
+
+    async def get_async(self) -> T:
+        await self.wait_async()
+        return self.result()
+
+    def wait(self) -> None:
         """Gives up early if a lock around the caller is running out, because no stop signal reaches this wait."""
         deadline = now() + self._limit_s
         while not self._done.wait(max(0.0, min(RETRY_S, deadline - now()))):
             if now() >= deadline or _nesting.is_enclosing_endangered():
                 break
-        return self._result()
 
-    async def get_async(self) -> T:
+    async def wait_async(self) -> None:
         await self._done.wait_async(self._limit_s)
-        return self._result()
 
-    def _result(self) -> T:
+    def result(self) -> T:
         outcome = self._outcome
         if isinstance(outcome, Exception):
             raise outcome

@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable
 from types import FrameType
 from typing import Any
 
+from kazoo.client import KazooClient
+
 from . import _overrun
 from ._callback import StopCallback
 from ._errors import LockLost, Stopped
@@ -50,12 +52,15 @@ class StopSignal(threading.Event):
 
 
 class Tenure:
-    def __init__(self, target: Target, cancel: threading.Event | None = None) -> None:
-        self.target, self.runtime, self._cancel = target, Runtime.of(target.client, target.path), cancel
+    def __init__(self, target: Target, cancel: threading.Event | None = None, client: KazooClient = None) -> None:
+        """`client` holds the lock in place of the target's own."""
+        self.target, self.runtime, self._cancel = target, Runtime.of(client or target.client, target.path), cancel
         self.session = self.runtime.session
         # The contender sets these before it opens `decided`.
         self.token = self.owner = 0
         self.node = ""
+        # When the create of that znode was sent.
+        self.queued_at = 0.0
         self.error: Exception | None = None
         self.obstacle = "the servers are responding too slowly"
         # The lock is granted or the attempt is over; the contender's znode is deleted.
@@ -69,6 +74,8 @@ class Tenure:
         # Wakes the contender.
         self.wake = Signal(self.runtime.loop)
         self.on_stop: Callable[[], None] | None = None
+        # A job's first step, which returns true if the contender must only try the lock.
+        self.before_queue: Callable[[], Awaitable[bool]] | None = None
         # A job's last step, which must not raise, and for that step, why the work has not run to its end.
         self.before_release: Callable[[], Awaitable[None]] | None = None
         self.failure = ""
