@@ -38,7 +38,12 @@ func withLookup(lookup func() []string) ConnectOption {
 
 func mustConnect(t *testing.T, options ...ConnectOption) *zk.Conn {
 	t.Helper()
-	conn, err := Connect(background, append([]ConnectOption{withVariables(), WithSessionTimeout(40 * time.Second)}, options...)...)
+	return connectWithDefaults(t, append([]ConnectOption{WithSessionTimeout(40 * time.Second)}, options...)...)
+}
+
+func connectWithDefaults(t *testing.T, options ...ConnectOption) *zk.Conn {
+	t.Helper()
+	conn, err := Connect(background, append([]ConnectOption{withVariables()}, options...)...)
 	check(t, err, nil)
 	t.Cleanup(conn.Close)
 	return conn

@@ -39,7 +39,8 @@ type contender struct {
 	// companion is empty with an explicit naming.
 	mark, name, companion string
 	// prefixes has the names of the last create, without their numbers.
-	prefixes []string
+	prefixes  []string
+	createdAt time.Duration
 	// owner is the session of the contender's znode, or 0 if that has to be read.
 	owner int64
 	// isUnsure is true if znodes with these prefixes may exist, although their names are unknown.
@@ -235,6 +236,7 @@ func (c *contender) enqueue(session int64) (view, error) {
 // creations returns the requests that one transaction must contain.
 func (c *contender) creations(session int64) (requests []any) {
 	c.prefixes = prefixesOf(c.mark, c.recipe, c.pattern, session, c.line.latchKey.Load())
+	c.createdAt = now()
 	for _, prefix := range c.prefixes {
 		node := c.path + "/" + prefix
 		requests = append(requests, &zk.CreateRequest{Path: node, Data: []byte(c.identity), Acl: c.acl, Flags: zk.FlagEphemeralSequential})
@@ -297,7 +299,7 @@ func (c *contender) take(v view, isNew bool) (isGranted bool, err error) {
 		}
 		token = c.record.mzxid
 	}
-	c.granted, c.successor = grant{token, c.owner, c.node()}, c.successorIn(v)
+	c.granted, c.successor = grant{token, c.owner, c.node(), c.createdAt}, c.successorIn(v)
 	return c.confirm(c.owner), nil
 }
 

@@ -1,6 +1,7 @@
 package quorate
 
-// The public API of periodic jobs. The job's znode holds its record, and the child "lock" is an ordinary lock.
+// The public API of periodic jobs. The job's znode holds its latest run, the child "periods" its history, and the child
+// "lock" is an ordinary lock.
 
 import (
 	"cmp"
@@ -8,19 +9,27 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"unicode/utf8"
 
 	"github.com/go-zookeeper/zk"
+	"quorate/sdk/go/internal/rules"
 )
 
 const (
-	retryDelay = 30 * time.Second
-	// pollMax limits the sleep of an idle loop, because the wall clock may be adjusted.
-	pollMax = time.Minute
+	retryDelay   = 30 * time.Second
+	nameRunesMax = 256
+)
+
+var (
+	// ErrUnknownPeriod means that the job's record cannot tell whether the period is done, so the work did not start.
+	ErrUnknownPeriod = errors.New("unknown period")
+	// ErrClockSkew means that this host's clock and the servers' disagree about the period, so the work did not start.
+	ErrClockSkew = errors.New("clock skew")
 )
 
 // A JobRun describes one attempt at a period.
 type JobRun struct {
-	// Period is a name such as 2026-12-22 or 2026-12-22T14:05:00Z. It may be an earlier period that is unfinished.
+	// Period is a name such as 2026-12, 2026-12-22 or 2026-12-22T14:05:00Z. It may be an earlier period that is unfinished.
 	Period string
 	// Attempt starts at 1, and increases after a failure or a crash.
 	Attempt int
@@ -40,110 +49,91 @@ type PeriodicJob struct {
 	lock *target
 }
 
-// NewPeriodicJob returns the job at path, which is created when it is first used. It takes WithOffset, WithRetryAfter
-// and the options of a lock.
+// NewPeriodicJob returns the job at path, which is created when it is first used. It takes WithCatchUp, WithZone, WithOffset,
+// WithRetryAfter and the options of a lock.
 func NewPeriodicJob(conn *zk.Conn, path string, options ...Option) *PeriodicJob {
 	lock := newTarget(conn, path, recipeLock, options)
 	lock.path += "/lock"
 	return &PeriodicJob{path, lock}
 }
 
-// RunOnce makes one attempt at the current period, unless that is done or a later one has begun. Call it on every host
-// from a scheduler. It waits while another host runs, and so retries a run that fails or crashes there.
+// RunOnce makes one attempt at the current period, unless that is done. Call it on every host from a scheduler. It returns
+// true if it has called the work, with the work's first error. The interval must be whole seconds.
 //
-// Periods are counted from 1970 in UTC, and the interval must be whole seconds. RunOnce returns true if it has called the
-// work, with the work's error. After waiting for one interval, it returns ErrNotAcquired or ErrUnavailable as TryRun does.
-// A record that is more than one interval in the future is ErrIncompatiblePath.
+// RunOnce waits while another host runs, and so retries a run that fails or crashes there. After waiting for one interval, it
+// returns ErrNotAcquired or ErrUnavailable as TryRun does. If the connection's earlier calls show that another will come in
+// this period, it returns false instead of waiting.
 func (j *PeriodicJob) RunOnce(ctx context.Context, interval time.Duration, work JobWork) (ran bool, err error) {
-	if err := checkInterval(interval, j.lock.offset); err != nil {
+	every, err := j.every(interval)
+	if err != nil {
 		return false, err
 	}
-	called := time.Now()
-	return j.once(ctx, interval, work, func(last jobRecord) (period, error) {
-		// Skewed clocks explain the next period, but not a later one.
-		following, err := periodAt(time.Now().Add(interval), interval, j.lock.offset, last.Zone)
-		if err == nil && last.hasRun() && comparePeriods(last.Period, following.name) > 0 {
-			return period{}, fmt.Errorf("%w: %s has begun the future period %s of %s: check the clocks and whether the interval has changed, and reset the job with `quorate set %s ''`",
-				ErrIncompatiblePath, last.Identity, last.Period, j.path, shellWord(j.path))
-		}
-		return periodAt(called, interval, j.lock.offset, last.Zone)
-	})
+	return j.newCall(ctx, rules.Call{Every: every}, interval, work).once()
 }
 
-// RunOnceFor is like RunOnce, for a period of your own calendar, and waits until ctx is done. Names are ordered as text,
-// with embedded numbers by value, such as 2026-12 or 2026-W52. A period before the latest one counts as done.
-func (j *PeriodicJob) RunOnceFor(ctx context.Context, name string, work JobWork) (ran bool, err error) {
-	if name == "" {
-		return false, errors.New("the period's name is empty: use a name such as 2026-12-22")
+// RunOnceMonthly is like RunOnce, for periods of a number of calendar months.
+func (j *PeriodicJob) RunOnceMonthly(ctx context.Context, months int, work JobWork) (ran bool, err error) {
+	every, err := j.everyMonths(months)
+	if err != nil {
+		return false, err
 	}
-	return j.once(ctx, noLimit, work, func(jobRecord) (period, error) { return period{name: name}, nil })
+	return j.newCall(ctx, rules.Call{Every: every}, time.Duration(min(months, 12))*31*24*time.Hour, work).once()
 }
 
-func (j *PeriodicJob) once(ctx context.Context, limit time.Duration, work JobWork, due func(jobRecord) (period, error)) (bool, error) {
-	a := attempt{PeriodicJob: j, work: work, choose: func(last jobRecord) (period, bool, error) {
-		p, err := due(last)
-		return p, !last.covers(p.name), err
-	}}
-	err := a.run(ctx, limit)
-	return a.hasStarted, err
+// RunOnceFor is like RunOnce, for a named period: an earlier one of the job's schedule, or one of your own calendar. It waits
+// until ctx is done. Names are ordered as text, with embedded numbers by value, such as 2026-12 or 2026-W52.
+func (j *PeriodicJob) RunOnceFor(ctx context.Context, name string, work JobWork) (ran bool, err error) {
+	if name == "" || utf8.RuneCountInString(name) > nameRunesMax || !utf8.ValidString(name) {
+		return false, fmt.Errorf("the period's name %.40q is not valid: use 1 to %d characters, such as 2026-12-22", name, nameRunesMax)
+	} else if j.lock.err != nil {
+		return false, j.lock.err
+	}
+	return j.newCall(ctx, rules.Call{Name: name}, noLimit, work).once()
 }
 
 // Run makes sure that work runs for each interval, here or in another process, until ctx is done. It then returns nil.
 //
-// A new job starts immediately, and of several missed periods only the latest runs. An unfinished period comes first: a
-// failure is logged and retried (see WithRetryAfter), and after 10 attempts the period is given up once a later one is due.
+// A new job starts immediately. A period that has begun comes first: a failure is logged and retried (see WithRetryAfter), and
+// after 10 attempts a later period takes precedence. Missed periods are logged, and run only with WithCatchUp.
 // Run waits through an outage. It returns only errors that a retry cannot cure, such as ErrIncompatiblePath.
 func (j *PeriodicJob) Run(ctx context.Context, interval time.Duration, work JobWork) error {
-	if err := cmp.Or(j.lock.err, checkInterval(interval, j.lock.offset)); err != nil {
+	every, err := j.every(interval)
+	if err != nil {
 		return err
 	}
-	for ctx.Err() == nil {
-		var due period
-		var latest string
-		var chosenAt time.Time
-		a := attempt{PeriodicJob: j, work: work, isLoop: true, choose: func(last jobRecord) (_ period, _ bool, err error) {
-			latest, chosenAt = last.Period, time.Now()
-			due, err = periodAt(chosenAt, interval, j.lock.offset, last.Zone)
-			p, hasWork := last.next(due)
-			return p, hasWork, err
-		}}
-		switch err := a.run(ctx, noLimit); {
-		case ctx.Err() != nil:
-		case !a.hasStarted && err != nil, a.isRejected:
-			return err
-		case err != nil:
-			j.lock.log().Warn("the job's run has not succeeded", "path", j.path, "period", a.record.Period, "attempt", a.record.Attempt, "error", err)
-		case !a.hasStarted:
-			if comparePeriods(due.name, latest) < 0 {
-				j.lock.log().Warn("the job's last run was for a period in the future: check the clocks and whether the interval has changed", "path", j.path, "period", latest)
-			}
-			j.lock.session.await(ctx.Done(), min(time.Until(chosenAt.Add(due.left)), pollMax))
-		}
-	}
-	return nil
+	return j.loop(ctx, every, work)
 }
 
-// Status returns the latest run, or nil if the job has never run. It tries for at most one session timeout.
-func (j *PeriodicJob) Status(ctx context.Context) (*JobStatus, error) {
-	last, err := query(ctx, j.lock, func() (jobRecord, error) {
-		if _, err := j.lock.session.conn.Sync(j.path); err != nil {
-			return jobRecord{}, err
-		}
-		return j.read()
-	})
-	if err != nil && err != zk.ErrNoNode {
-		return nil, fmt.Errorf("cannot read the job %s: %w", j.path, err)
-	}
-	if !last.hasRun() {
-		return nil, nil
-	}
-	return &last.JobStatus, nil
-}
-
-func (j *PeriodicJob) read() (jobRecord, error) {
-	data, stat, err := j.lock.session.conn.Get(j.path)
+// RunMonthly is like Run, for periods of a number of calendar months.
+func (j *PeriodicJob) RunMonthly(ctx context.Context, months int, work JobWork) error {
+	every, err := j.everyMonths(months)
 	if err != nil {
-		return jobRecord{}, err
+		return err
 	}
-	return parseJob(j.path, data, stat.Version)
+	return j.loop(ctx, every, work)
+}
+
+func (j *PeriodicJob) every(interval time.Duration) (rules.Schedule, error) {
+	if interval < time.Second || interval%time.Second != 0 {
+		return rules.Schedule{}, fmt.Errorf("the interval %v is not valid: use whole seconds, at least 1", interval)
+	} else if j.lock.zone != "" && interval%(24*time.Hour) != 0 {
+		return rules.Schedule{}, fmt.Errorf("the interval %v is counted in UTC: omit WithZone, or use whole days", interval)
+	}
+	return j.schedule(int64(interval/time.Second), 0)
+}
+
+func (j *PeriodicJob) everyMonths(months int) (rules.Schedule, error) {
+	if !(rules.Schedule{Months: int64(months)}).IsValid() {
+		return rules.Schedule{}, fmt.Errorf("the number of months %d is not valid: use 1 to 6000", months)
+	}
+	return j.schedule(0, int64(months))
+}
+
+func (j *PeriodicJob) schedule(seconds, months int64) (_ rules.Schedule, err error) {
+	offset := j.lock.offset
+	every := rules.NewSchedule(seconds, months, int64(offset/time.Second), j.lock.zone != "")
+	if offset%time.Second != 0 || !every.IsValid() {
+		err = fmt.Errorf("the offset %v is not valid: use whole seconds, less than the interval and for months less than 28 days", offset)
+	}
+	return every, cmp.Or(j.lock.err, err)
 }

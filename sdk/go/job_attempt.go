@@ -3,26 +3,29 @@ package quorate
 // One attempt at a job's period: take the lock, record the run, do the work, and record its result.
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/go-zookeeper/zk"
+	"quorate/sdk/go/internal/rules"
 )
 
-type attempt struct {
-	*PeriodicJob
-	work JobWork
-	// choose returns the period to run, given the latest run.
-	choose func(last jobRecord) (_ period, hasWork bool, _ error)
-	// isLoop makes the attempt wait for the retry delay.
-	isLoop bool
+// Shorter periods keep the connection's own session, so that a crash does not cost several of them.
+const longPeriodSeconds = 60
 
-	hasStarted, hasSucceeded bool
-	record                   jobRecord
+type attempt struct {
+	*jobCall
+	// Verdict is that of the peek, until the lock's holder has its own.
+	rules.Verdict
+	// serversMs is the servers' time at the holder's verdict.
+	serversMs  int64
+	hasStarted bool
+	// outcome is the zero value unless the work has ended with a result to record.
+	outcome rules.Outcome
+	// stop is the stop signal, if the work has had one.
+	stop error
 	// recorded is closed when the result's write has ended, with writeErr.
 	recorded chan struct{}
 	writeErr error
@@ -30,115 +33,94 @@ type attempt struct {
 	isRejected bool
 }
 
-// run returns nil without starting the work if there is none. The limit is that of TryRun.
-func (a *attempt) run(ctx context.Context, limit time.Duration) error {
-	if a.lock.err != nil {
-		return a.lock.err
+// run takes the lock within the limit of TryRun, and then follows the holder's verdict. If the lock is lost or revoked before
+// that, it returns nil and leaves the verdict unchanged.
+func (a *attempt) run(limit time.Duration) (err error) {
+	lock := *a.lock
+	if seconds := a.request.Every.Seconds; seconds == 0 || seconds >= longPeriodSeconds {
+		if lock.session, err = lock.session.forJobs(); err != nil {
+			return fmt.Errorf("cannot acquire %s: %w", lock.path, err)
+		}
 	}
-	begun := time.Now()
-	for {
-		if hasWork, err := a.look(ctx, begun, limit); err != nil || !hasWork {
-			return err
-		}
-		remaining := limit
-		if limit != noLimit {
-			remaining = max(0, limit-time.Since(begun))
-		}
-		t := newTenure(ctx, a.lock)
-		err := t.run(remaining, func(context.Context, int64) error { return a.hold(t) })
-		switch {
-		case a.hasStarted:
-			a.awaitRecord(t, begun, limit)
-			return a.conclude(err)
-		case !errors.Is(err, ErrStopped), ctx.Err() != nil, t.checkOuter() != nil:
-			return err
-		}
-		// The lock was lost or revoked before the work could start.
+	t := newTenure(a.caller, &lock)
+	err = t.run(limit, func(context.Context, int64) error { return a.hold(t) })
+	switch {
+	case a.outcome.State != "":
+		a.awaitRecord(t)
+		return a.conclude(err)
+	case !a.hasStarted && errors.Is(err, ErrStopped):
+		return cmp.Or(a.caller.Err(), t.checkOuter())
 	}
+	return err
 }
 
-// look reads the record without the lock, so that a period that is done costs one read, and a wrong path stays untouched.
-func (a *attempt) look(caller context.Context, begun time.Time, limit time.Duration) (hasWork bool, err error) {
-	if err := cmp.Or(caller.Err(), a.lock.checkCallback()); err != nil {
-		return false, err
-	}
-	s := a.lock.session
-	if a.lock.leavesSilentServer {
-		s.failover.arm(a.lock)
-		defer s.failover.disarm()
-	}
-	ctx, cancel := context.WithTimeout(caller, max(limit, s.timeout())-time.Since(begun))
-	defer cancel()
-	last, err := retry(ctx, s, a.readOrCreate)
-	if err != nil && err == ctx.Err() {
-		return false, cmp.Or(caller.Err(), fmt.Errorf("%w: %s after %v: %w", ErrUnavailable, a.path, time.Since(begun).Round(time.Millisecond), errNoResponse))
-	} else if err != nil {
-		return false, fmt.Errorf("cannot read the job %s: %w", a.path, err)
-	}
-	_, hasWork, err = a.choose(last)
-	return hasWork, err
-}
-
-func (a *attempt) readOrCreate() (jobRecord, error) {
-	for {
-		if last, err := a.read(); err != zk.ErrNoNode {
-			return last, err
-		}
-		if err := a.lock.create(a.path, (&record{recipe: recipeJob}).encode(), false); err != nil && err != zk.ErrNodeExists {
-			return jobRecord{}, err
-		}
-	}
-}
-
-// hold is the lock's work. Its requests end with the stop signal, so that an outage cannot make it overrun its lease.
+// hold is the lock's work. Its wait ends with the stop signal, so that an outage cannot make it overrun its lease.
 func (a *attempt) hold(t *tenure) (err error) {
-	s := a.lock.session
-	last, err := retry(t.ctx, s, a.readOrCreate)
-	if err != nil {
-		return fmt.Errorf("cannot read the job %s: %w", a.path, err)
+	h := &jobHolder{job: a.PeriodicJob, tenure: t, request: a.request}
+	var v rules.Verdict
+	var beginErr error
+	var took time.Duration
+	decided := make(chan struct{})
+	go func() {
+		defer close(decided)
+		v, beginErr = persist(t.ctx, t.session, h.begin)
+	}()
+	// The contender keeps its znode until the result is written, however long an outage lasts.
+	a.recorded = make(chan struct{})
+	t.beforeRelease = func() {
+		defer close(a.recorded)
+		if <-decided; a.outcome.State != "" {
+			a.writeErr = h.finish(a.outcome, took)
+		} else if !a.hasStarted && h.period != "" {
+			// The attempt may be recorded, and would count as lost.
+			_ = h.finish(rules.Outcome{State: rules.Stopped}, 0)
+		}
 	}
-	if delay := last.retryIn(a.lock.retryAfter, time.Now()); a.isLoop && await(t.ctx.Done(), delay) {
+	select {
+	case <-decided:
+	case <-t.ctx.Done():
+	}
+	if t.locked(t.check); t.ctx.Err() != nil {
 		return t.ctx.Err()
+	} else if beginErr != nil {
+		return fmt.Errorf("cannot record the run of %s: %w", a.path, beginErr)
 	}
-	p, hasWork, err := a.choose(last)
-	if err != nil || !hasWork {
-		return err
+	a.Verdict, a.serversMs = v, h.runner().ServersMs
+	if a.logNotices(v.Notices); v.Decision.Kind != rules.Run {
+		return nil
 	}
-	if last.hasRun() && last.State != JobDone && comparePeriods(p.name, last.Period) > 0 {
-		a.lock.log().Error("giving up an unfinished period, because a later one is due", "path", a.path, "period", last.Period, "error", last.Error)
-	}
-	begun := last.begun(p, a.lock.identity, t.grant.token, time.Now())
-	version, err := retry(t.ctx, s, func() (int32, error) { return a.write(t, begun.record) })
-	if err != nil {
-		return fmt.Errorf("cannot record the run of %s: %w", a.path, err)
-	}
-	begun.version = version
-	a.record, a.hasStarted, a.recorded = begun, true, make(chan struct{})
-	err = errPanicked
-	defer func() { a.recordBeforeRelease(t, err) }()
-	return a.work(t.ctx, JobRun{Period: p.name, Attempt: begun.Attempt, Token: begun.Token})
+	a.hasStarted, err = true, errPanicked
+	defer func(began time.Duration) {
+		took, a.outcome = now()-began, outcomeOf(t, err)
+		a.begun, a.stop = a.begun.Add(took), cmp.Or(a.caller.Err(), context.Cause(t.ctx))
+	}(now())
+	return a.work(t.ctx, JobRun{Period: v.Decision.Period, Attempt: int(v.Decision.Attempt), Token: t.grant.token})
 }
 
-// recordBeforeRelease leaves the write to the contender, which keeps its znode until then, however long an outage lasts.
-// The write succeeds only if no other host has taken over, so it also counts after the lease has ended.
-func (a *attempt) recordBeforeRelease(t *tenure, err error) {
-	var wasStopped bool
-	t.locked(func() {
-		t.check()
-		wasStopped = t.isSignalled || t.ctx.Err() == context.Canceled
-	})
-	a.hasSucceeded = err == nil
-	ended := a.record.ended(err, wasStopped, time.Since(a.record.Began))
-	t.beforeRelease = func() {
-		_, a.writeErr = persist(context.Background(), t.session, func() (int32, error) { return a.write(t, ended) })
-		close(a.recorded)
+// outcomeOf returns the zero value for work that has stopped because a lock was in doubt. The next holder counts that as lost.
+func outcomeOf(t *tenure, err error) rules.Outcome {
+	isInDoubt := func(it *tenure) bool { return it.cause == causeUnconfirmed || it.loss != "" }
+	var isLost bool
+	t.locked(func() { t.check(); isLost = isInDoubt(t) })
+	switch {
+	case err == nil:
+		return rules.Outcome{State: rules.Done}
+	case t.ctx.Err() != context.Canceled && !isLost:
+		return rules.Outcome{State: rules.Failed, Error: err.Error()}
+	case isLost, t.anyOuter(isInDoubt):
+		return rules.Outcome{}
 	}
+	return rules.Outcome{State: rules.Stopped}
 }
 
 // awaitRecord lets finished work wait through an outage as the call would for the lock, because the program may exit next.
-// Inside another lock, that would make the outer work overrun its lease.
-func (a *attempt) awaitRecord(t *tenure, begun time.Time, limit time.Duration) {
-	for a.hasSucceeded && !t.isNested() && t.caller.Err() == nil && time.Since(begun) < limit && !await(a.recorded, retryPause) {
+// Even a shutdown waits while the servers respond.
+func (a *attempt) awaitRecord(t *tenure) {
+	deadline, hasDeadline := t.caller.Deadline()
+	for !await(a.recorded, retryPause) && !t.isOuterUnconfirmed() && !(hasDeadline && time.Now().After(deadline)) {
+		if isPatient := a.outcome.State == rules.Done && t.caller.Err() == nil && a.remaining() > 0; !isPatient && !t.session.isResponsive() {
+			return
+		}
 	}
 }
 
@@ -147,36 +129,32 @@ func (a *attempt) conclude(result error) error {
 	switch {
 	case !isClosed(a.recorded):
 		return cmp.Or(result, fmt.Errorf("%w: the period %s of %s is done, but not recorded yet, so it may run again; retrying in the background",
-			ErrUnavailable, a.record.Period, a.path))
+			ErrUnavailable, a.Decision.Period, a.path))
 	case a.writeErr != nil:
 		a.isRejected = !errors.Is(a.writeErr, ErrLost)
-		return errors.Join(result, fmt.Errorf("cannot record the result of %s for %s, so that period may run again: %w", a.path, a.record.Period, a.writeErr))
-	case a.hasSucceeded:
+		return errors.Join(result, fmt.Errorf("cannot record the result of %s for %s, so that period may run again: %w", a.path, a.Decision.Period, a.writeErr))
+	case a.outcome.State == rules.Done:
 		return nil
 	}
 	return result
 }
 
-// write stores the record, provided that the holder's znode exists, and returns its new version. It is safe to repeat.
-func (a *attempt) write(t *tenure, r *record) (int32, error) {
-	conn, data := t.session.conn, r.encode()
-	for version := r.version; ; {
-		_, err := conn.Multi(&zk.CheckVersionRequest{Path: t.grant.node, Version: -1}, &zk.SetDataRequest{Path: a.path, Data: data, Version: version})
-		if err != zk.ErrBadVersion && err != zk.ErrNoNode {
-			return version + 1, err
-		}
-		// The response to an earlier write was lost, the record was edited, or the holder's znode is gone.
-		found, stat, readErr := conn.Get(a.path)
-		switch {
-		case readErr == nil && bytes.Equal(found, data):
-			return stat.Version, nil
-		case isTransient(readErr):
-			return 0, readErr
-		case err == zk.ErrNoNode:
-			return 0, fmt.Errorf("%w: %s: the holder's znode is gone", ErrLost, t.path)
-		case readErr != nil:
-			return 0, readErr
-		}
-		version = stat.Version
+// refusal returns the error for a refusal, or for a wait that exceeds the call's limit.
+func (a *attempt) refusal() error {
+	switch a.Decision.Why {
+	case rules.UnknownPeriod:
+		return fmt.Errorf("%w: the record of %s cannot tell whether %s is done: if it really did not run, use `quorate lock %s --every INTERVAL --period %s --force -- COMMAND`",
+			ErrUnknownPeriod, a.path, a.Period, shellWord(a.path), shellWord(a.Period))
+	case rules.UnknownZone:
+		return fmt.Errorf("%w: %s counts days in a time zone that is unknown here: check WithZone and the zone in Status, or import time/tzdata", ErrIncompatiblePath, a.path)
+	case rules.Pause:
+		return fmt.Errorf("%w: %s pauses for another %v, because attempts at %s were lost", ErrNotAcquired, a.path, time.Duration(a.Decision.Ms)*time.Millisecond, a.Period)
 	}
+	problem := "has not begun"
+	if a.Decision.Why == rules.Behind {
+		problem = "is over"
+	}
+	format := func(ms int64) string { return time.UnixMilli(ms).UTC().Format(time.RFC3339) }
+	return fmt.Errorf("%w: the period %s of %s %s by the servers' time %s, and this host's time is %s: check both clocks",
+		ErrClockSkew, a.Period, a.path, problem, format(a.serversMs), format(a.wallMs()))
 }

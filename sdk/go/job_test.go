@@ -17,9 +17,57 @@ import (
 )
 
 // No test crosses the end of this interval.
-const century = 36500 * 24 * time.Hour
+const century = 36500 * day
+
+const day = 24 * time.Hour
 
 func succeed(context.Context, JobRun) error { return nil }
+
+// at sets the host's clock, which continues from there.
+func at(text string) Option {
+	start, _ := time.Parse(time.RFC3339, text)
+	return skewed(time.Until(start))
+}
+
+func skewed(by time.Duration) Option {
+	return func(t *target) { t.wallClock = func() time.Time { return time.Now().Add(by) } }
+}
+
+// A ledger has the periods that its work was called for.
+type ledger []string
+
+func (l *ledger) work(failing ...string) JobWork {
+	return func(_ context.Context, run JobRun) error {
+		if *l = append(*l, run.Period); slices.Contains(failing, run.Period) {
+			return io.EOF
+		}
+		return nil
+	}
+}
+
+// expect checks the periods since its last call.
+func (l *ledger) expect(t *testing.T, want ...string) {
+	t.Helper()
+	if !slices.Equal(*l, want) {
+		t.Fatalf("ran %q, want %q", *l, want)
+	}
+	*l = nil
+}
+
+func errorOf(_ bool, err error) error { return err }
+
+// holderOf returns the znode of the only contender of /job.
+func holderOf(conn *zk.Conn) string {
+	names, _, _ := conn.Children("/job/lock")
+	return "/job/lock/" + slices.DeleteFunc(names, isCompanion)[0]
+}
+
+func breakLock(ctx context.Context, conn *zk.Conn) error {
+	if err := conn.Delete(holderOf(conn), -1); err != nil {
+		return err
+	}
+	return untilStopped(ctx)
+}
 
 func checkStatus(t *testing.T, job *PeriodicJob, state JobState, attempt int) *JobStatus {
 	t.Helper()
@@ -55,22 +103,10 @@ func TestOneCallerRunsAPeriodAndAnotherRetriesItsFailure(t *testing.T) {
 	}
 }
 
-func TestAnIntervalSkipsTheNextPeriodAndRefusesALaterOne(t *testing.T) {
-	conn := start(t)
-	for name, want := range map[string]error{"2069-12-07": nil, "2069-12-08": ErrIncompatiblePath} {
-		create(t, conn, "/"+name, `{"recipe":"periodic-job","period":"`+name+`","state":"done","zone":"UTC0"}`, zk.FlagPersistent)
-		_, err := NewPeriodicJob(conn, "/"+name).RunOnce(background, century, nil)
-		check(t, err, want)
-		if want != nil {
-			checkMessage(t, err, "interval has changed")
-		}
-	}
-}
-
 func TestAJobRecordsHowItsWorkEnded(t *testing.T) {
 	conn := start(t)
 	job := NewPeriodicJob(conn, "/job")
-	create(t, conn, "/job", `{"recipe":"periodic-job","unknown":[1]}`, zk.FlagPersistent)
+	create(t, conn, "/job", `{"recipe":"periodic-job"}`, zk.FlagPersistent)
 	ctx, cancel := context.WithCancel(background)
 	_, err := job.RunOnceFor(ctx, "1", func(context.Context, JobRun) error { cancel(); return io.EOF })
 	check(t, err, io.EOF)
@@ -80,15 +116,13 @@ func TestAJobRecordsHowItsWorkEnded(t *testing.T) {
 		_, _ = job.RunOnceFor(background, "1", func(context.Context, JobRun) error { panic("broken") })
 	}()
 	checkStatus(t, job, JobFailed, 1)
-	_, err = job.RunOnceFor(background, "1", func(context.Context, JobRun) error {
-		names, _, _ := conn.Children("/job/lock")
-		return conn.Delete("/job/lock/"+slices.DeleteFunc(names, isCompanion)[0], -1)
-	})
+	_, err = job.RunOnceFor(background, "1", func(ctx context.Context, _ JobRun) error { return breakLock(ctx, conn) })
 	check(t, err, ErrLost)
 	checkStatus(t, job, JobRunning, 2)
-	if data, _, _ := conn.Get("/job"); !strings.Contains(string(data), `"unknown":[1]`) {
-		t.Errorf("got %s", data)
-	}
+	// Finished work counts even without the lock.
+	_, err = job.RunOnceFor(background, "1", func(ctx context.Context, _ JobRun) error { _ = breakLock(ctx, conn); return nil })
+	check(t, err, nil)
+	checkStatus(t, job, JobDone, 3)
 }
 
 func TestAJobLeavesWhatItCannotReadUntouched(t *testing.T) {
@@ -97,7 +131,7 @@ func TestAJobLeavesWhatItCannotReadUntouched(t *testing.T) {
 		"/lock":    `{"recipe":"lock"}`,
 		"/text":    "text",
 		"/damaged": `{"recipe":"periodic-job","period":"1","state":"new"}`,
-		"/zone":    `{"recipe":"periodic-job","period":"1","state":"done","zone":"JST-9"}`,
+		"/zone":    `{"recipe":"periodic-job","period":"1","state":"done","zone":"Mars/Olympus"}`,
 	} {
 		create(t, conn, path, data, zk.FlagPersistent)
 		check(t, NewPeriodicJob(conn, path).Run(background, century, nil), ErrIncompatiblePath)
@@ -108,6 +142,18 @@ func TestAJobLeavesWhatItCannotReadUntouched(t *testing.T) {
 	checkMessage(t, NewPeriodicJob(conn, "/job").Run(background, time.Millisecond, nil), "whole seconds")
 	checkMessage(t, NewPeriodicJob(conn, "/job", WithOffset(time.Hour)).Run(background, time.Hour, nil), "offset")
 	checkMessage(t, NewPeriodicJob(conn, "/job", WithRetryAfter(-1)).Run(background, time.Hour, nil), "negative")
+	checkMessage(t, NewPeriodicJob(conn, "/job", WithZone("UTC")).Run(background, time.Hour, nil), "WithZone")
+	checkMessage(t, NewPeriodicJob(conn, "/job").RunMonthly(background, 0, nil), "months")
+	checkMessage(t, errorOf(NewPeriodicJob(conn, "/job").RunOnceFor(background, strings.Repeat("x", 257), nil)), "256")
+	check(t, NewPeriodicJob(conn, "/job", WithZone("Mars/Olympus")).Run(background, day, nil), ErrIncompatiblePath)
+	if exists, _, _ := conn.Exists("/job"); exists {
+		t.Error("a refused job was created")
+	}
+	create(t, conn, "/newer", "", zk.FlagPersistent)
+	create(t, conn, "/newer/periods", `{"version":2}`, zk.FlagPersistent)
+	check(t, NewPeriodicJob(conn, "/newer").Run(background, day, nil), ErrIncompatiblePath)
+	check(t, zk.NewLock(conn, "/plain", zk.WorldACL(zk.PermAll)).Lock(), nil)
+	check(t, NewPeriodicJob(conn, "/plain").Run(background, day, nil), ErrIncompatiblePath)
 	check(t, NewPeriodicJob(conn, "/").Run(background, century, nil), zk.ErrInvalidPath)
 }
 
@@ -163,24 +209,23 @@ func TestAResultIsRecordedAfterAnOutageThatItsSessionSurvives(t *testing.T) {
 	checkStatus(t, job, JobDone, 1)
 }
 
-func TestWorkThatFinishesAfterItsLeaseIsDoneIfItsZnodeSurvives(t *testing.T) {
+func TestANewSessionRecordsFinishedWorkUnlessAnotherAttemptHasBegun(t *testing.T) {
 	t.Parallel()
 	ensemble := quoratetest.Config{Servers: 1}.Start(t)
-	link, other := ensemble.Link(), connect(t, ensemble.Servers)
-	job := NewPeriodicJob(mustConnect(t, WithServers(link.Servers...), WithSessionTimeout(4*time.Second)), "/job", WithExitOnOverrun(false))
-	children := func() []string { names, _, _ := other.Children("/job/lock"); return names }
-	_, err := job.RunOnceFor(background, "1", func(context.Context, JobRun) error {
-		link.Cut()
-		defer link.Heal()
-		// A persistent znode stands for a session that the servers keep through their own outage.
-		holder := "/job/lock/" + slices.DeleteFunc(children(), isCompanion)[0]
-		_, err := other.Multi(&zk.DeleteRequest{Path: holder, Version: -1}, &zk.CreateRequest{Path: holder, Acl: zk.WorldACL(zk.PermAll)})
-		eventually(func() bool { return !slices.ContainsFunc(children(), isCompanion) })
-		return err
-	})
-	check(t, err, nil)
+	conn, other := mustConnect(t, WithServers(ensemble.Servers...)), NewPeriodicJob(connect(t, ensemble.Servers), "/job")
+	job := NewPeriodicJob(conn, "/job")
+	check(t, errorOf(job.RunOnceFor(background, "1", func(ctx context.Context, _ JobRun) error {
+		ensemble.Expire(conn.SessionID())
+		<-ctx.Done()
+		return nil
+	})), nil)
 	checkStatus(t, job, JobDone, 1)
-	eventually(func() bool { return len(children()) == 0 })
+	check(t, errorOf(job.RunOnceFor(background, "2", func(context.Context, JobRun) error {
+		ensemble.Expire(conn.SessionID())
+		check(t, <-spawn(func() error { return errorOf(other.RunOnceFor(background, "2", new(ledger).work("2"))) }), io.EOF)
+		return nil
+	})), ErrLost)
+	checkStatus(t, job, JobFailed, 2)
 }
 
 func TestAJobReportsAnOutageAfterItsInterval(t *testing.T) {

@@ -114,7 +114,7 @@ func TestAReleaseKeepsUnknownFields(t *testing.T) {
 }
 
 func TestAHeartbeatConfirmsOnlyWhatTheLeaderHasHeard(t *testing.T) {
-	e := evidence{processStart: 1}
+	e := evidence{openedAt: 1}
 	for _, it := range readSamples(t).Heartbeats {
 		if e.add(it.Session, it.Timeout, beat{it.Sent, it.Answered}, it.Quorate); e.at != it.Confirms {
 			t.Errorf("%s: got %d", it.Why, e.at)

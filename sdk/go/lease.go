@@ -12,15 +12,15 @@ type beat struct{ sent, answered time.Duration }
 
 // evidence derives confirmations from answered heartbeats: the leader heard from the session id at time at, or later.
 type evidence struct {
-	id                        int64
-	at, timeout, processStart time.Duration
-	beats                     []beat
+	id                    int64
+	at, timeout, openedAt time.Duration
+	beats                 []beat
 }
 
 func (e *evidence) add(id int64, timeout time.Duration, last beat, isQuorate bool) {
 	if id != e.id {
 		// The leader took part in the session's handshake, which this process sent.
-		e.id, e.at, e.timeout, e.beats = id, e.processStart, timeout, nil
+		e.id, e.at, e.timeout, e.beats = id, e.openedAt, timeout, nil
 	}
 	e.timeout = min(e.timeout, timeout)
 	if isQuorate {

@@ -114,6 +114,12 @@ func parseChild(name string) (child, bool) {
 	return child{number: number, name: name}, true
 }
 
+// isContender returns true for the name of a contender in a library that the layout knows.
+func isContender(name string) bool {
+	it, isNumbered := parseChild(name)
+	return isNumbered && (it.pattern != "" || it.mark() != "" || strings.HasPrefix(name, patternJavaRecipe))
+}
+
 func endsWithLetter(text string) bool {
 	if text == "" {
 		return false

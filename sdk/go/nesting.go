@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 )
@@ -48,6 +49,31 @@ func setWorkOn(goroutine string, t *tenure) {
 	} else {
 		working.tenures[goroutine] = t
 	}
+}
+
+// cancelOnLoss calls cancel when this lock or one around it is lost, until stop is called. The receiver may be nil.
+func (t *tenure) cancelOnLoss(cancel context.CancelCauseFunc) (stop func()) {
+	if t == nil {
+		return func() {}
+	}
+	stopOwn, stopOuter := context.AfterFunc(t.lost, func() { cancel(context.Cause(t.lost)) }), t.outer.cancelOnLoss(cancel)
+	return func() { stopOwn(); stopOuter() }
+}
+
+// anyOuter returns true if a lock matches whose work waits for this call. It calls matches with that lock's mutex.
+func (t *tenure) anyOuter(matches func(*tenure) bool) (isFound bool) {
+	for _, outer := range slices.Compact([]*tenure{t.outer, t.source}) {
+		if outer != nil && !isFound && !isClosed(outer.ended) {
+			outer.locked(func() { isFound = matches(outer) })
+			isFound = isFound || outer.anyOuter(matches)
+		}
+	}
+	return isFound
+}
+
+// isOuterUnconfirmed returns true once an outer lock's stop signal is due. Its session may be shorter than this one's.
+func (t *tenure) isOuterUnconfirmed() bool {
+	return t.anyOuter(func(it *tenure) bool { return it.session.age(it.grant.owner) >= ageStop })
 }
 
 // checkOuter applies the deadlines of the outer locks, whose supervisors may not have run since a pause of the process.

@@ -40,8 +40,16 @@ func WithJavaRecipeNames() Option { return func(t *target) { t.pattern = pattern
 // Do not use it if any contender has a lock delay, if the znode gets an ACL or a quota later, or if kazoo shares the lock.
 func WithDeleteWhenIdle() Option { return func(t *target) { t.deletesWhenIdle = true } }
 
-// WithOffset delays the start of a PeriodicJob's intervals. With two hours, a day begins at 02:00 UTC.
+// WithOffset delays the start of a PeriodicJob's intervals. With two hours, a day begins at 02:00 UTC, or at
+// 02:00 in the zone of WithZone.
 func WithOffset(offset time.Duration) Option { return func(t *target) { t.offset = offset } }
+
+// WithZone names the time zone of a PeriodicJob's days and months, such as "Europe/Helsinki". By default, a job keeps the zone
+// of the process that created it.
+func WithZone(name string) Option { return func(t *target) { t.zone = name } }
+
+// WithCatchUp makes a PeriodicJob also run its missed and unfinished periods, oldest first. The work must use JobRun.Period.
+func WithCatchUp() Option { return func(t *target) { t.catchesUp = true } }
 
 // WithRetryAfter sets how long a PeriodicJob's Run waits after a failure, before the next attempt. The default is 30 s.
 func WithRetryAfter(delay time.Duration) Option { return func(t *target) { t.retryAfter = delay } }
@@ -70,6 +78,9 @@ type target struct {
 	leavesSilentServer              bool
 	logger                          *slog.Logger
 	offset, retryAfter              time.Duration
+	zone                            string
+	wallClock                       func() time.Time
+	catchesUp                       bool
 	hasWarnedOfReentry              *atomic.Bool
 	// err is a mistake in the arguments, which every run returns.
 	err error
@@ -81,7 +92,7 @@ var validPath = regexp.MustCompile(`^(/[^/]+)+$`)
 
 func newTarget(conn *zk.Conn, path, recipe string, options []Option) *target {
 	t := &target{path: path, recipe: recipe, acl: zk.WorldACL(zk.PermAll), mustExit: true, leavesSilentServer: true, retryAfter: retryDelay}
-	t.hasWarnedOfReentry = new(atomic.Bool)
+	t.wallClock, t.hasWarnedOfReentry = time.Now, new(atomic.Bool)
 	for _, option := range options {
 		option(t)
 	}

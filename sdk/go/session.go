@@ -38,6 +38,7 @@ type session struct {
 	lines       lines
 	failover    failover
 	addresses   addressWatch
+	cadences    cadences
 	hasCallback bool
 
 	mutex    sync.Mutex
@@ -60,15 +61,17 @@ func sessionOf(conn *zk.Conn) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return startSession(conn, transport, defaultTimeout), nil
+	return startSession(conn, transport, defaultTimeout, processStart()), nil
 }
 
 // startSession needs the registry's mutex. The timeout only limits waits, until a server has reported the actual one.
-func startSession(conn *zk.Conn, transport transport, timeout time.Duration) *session {
+// No handshake precedes openedAt.
+func startSession(conn *zk.Conn, transport transport, timeout, openedAt time.Duration) *session {
 	s := &session{conn: conn, transport: transport, closed: transport.closed(), hurry: make(chan struct{}, 1), beaten: make(chan struct{})}
-	s.evidence = evidence{timeout: timeout, processStart: processStart()}
+	s.evidence = evidence{timeout: timeout, openedAt: openedAt}
 	s.answeredAt = now()
 	s.identities = map[string]string{}
+	s.cadences.byJob = map[cadenceKey]*cadence{}
 	s.lines = lines{used: map[lineKey]*line{}, idle: map[lineKey]*line{}}
 	s.failover = failover{session: s, armed: make(chan struct{}, 1)}
 	s.hasCallback = isSet(conn, "eventCallback")

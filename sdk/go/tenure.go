@@ -33,6 +33,8 @@ var errPanicked = errors.New("the work panicked")
 type grant struct {
 	token, owner int64
 	node         string
+	// createdAt is when the request that created the znode was sent.
+	createdAt time.Duration
 }
 
 type tenure struct {
@@ -109,9 +111,7 @@ func isInterruption(err error) bool {
 // begin waits for the lock, and returns the token if the work may start.
 func (t *tenure) begin(limit time.Duration) (int64, error) {
 	// The loss of an outer lock ends the wait. It reaches work that has started only through the caller's context.
-	for outer := t.outer; outer != nil; outer = outer.outer {
-		defer context.AfterFunc(outer.lost, func() { t.cancel(context.Cause(outer.lost)) })()
-	}
+	defer t.outer.cancelOnLoss(t.cancel)()
 	if err := newContender(t, limit).wait(); err != nil {
 		return 0, err
 	}
@@ -129,11 +129,13 @@ func (t *tenure) begin(limit time.Duration) (int64, error) {
 }
 
 // awaitRelease ignores a cancellation, because a program that shuts down closes its connection next.
+// Outer work cannot obey its stop signal while it waits here, so that ends the wait.
 func (t *tenure) awaitRelease(limit time.Duration) {
 	if deadline, hasDeadline := t.caller.Deadline(); hasDeadline {
 		limit = min(limit, max(time.Until(deadline), deadlineGrace))
 	}
-	await(t.left, limit)
+	for end := now() + limit; !await(t.left, min(retryPause, end-now())) && now() < end && !t.isOuterUnconfirmed(); {
+	}
 }
 
 // locked calls change with the mutex, which stop, lose, check and stopError need.
@@ -244,17 +246,7 @@ func (t *tenure) end(err error) time.Duration {
 	case t.grant.token == 0:
 		return time.Second
 	}
-	until := ageEnd
-	if t.isNested() {
-		// The outer work cannot obey its stop signal while it waits for this release.
-		until = ageStop
-	}
-	return time.Duration(max(0, until-t.session.age(t.grant.owner)) * float64(t.session.timeout()))
-}
-
-// isNested returns true if the work of another lock waits for this call.
-func (t *tenure) isNested() bool {
-	return t.outer != nil || t.source != nil && !isClosed(t.source.ended)
+	return time.Duration(max(0, ageEnd-t.session.age(t.grant.owner)) * float64(t.session.timeout()))
 }
 
 // isOfContext returns true if err only reports that ctx is done.

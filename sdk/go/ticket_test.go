@@ -96,6 +96,46 @@ func TestATakeoverRecordsItsCause(t *testing.T) {
 	}
 }
 
+func TestATakeoverAfterAnOutageClosesBothSessions(t *testing.T) {
+	ensemble, server, file := startWithTicket(t)
+	ownerLink, link := ensemble.Link(), ensemble.Link()
+	owner := connectWithDefaults(t, WithServers(ownerLink.Servers...), WithTicketFile(file))
+	create(t, owner, "/held", "", zk.FlagEphemeral)
+	check(t, errorOf(NewPeriodicJob(owner, "/job").RunOnceFor(background, "1", func(context.Context, JobRun) error {
+		// Copies of the files and a client that cannot reconnect stand for a dead process.
+		ownerLink.Cut()
+		defer ownerLink.Heal()
+		for _, suffix := range []string{"", jobTicketSuffix} {
+			check(t, os.Link(file+suffix, file+"-copy"+suffix), nil)
+		}
+		check(t, os.WriteFile(file+"-copy.lock", nil, 0o600), nil)
+		link.Cut()
+		mustConnect(t, WithServers(link.Servers...), WithTicketFile(file+"-copy"), WithSessionTimeout(time.Second))
+		link.Heal()
+		other, begun := connect(t, []string{server}), time.Now()
+		eventually(func() bool {
+			names, _, _ := other.Children("/job/lock")
+			isHeld, _, _ := other.Exists("/held")
+			return len(names) == 0 && !isHeld
+		})
+		if time.Since(begun) > jobTimeout/2 {
+			t.Error("the session had to expire")
+		}
+		return nil
+	})), nil)
+}
+
+func TestACopiedJobTicketIsNotTrustedAtTheNextStartEither(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "ticket")
+	check(t, os.WriteFile(file+jobTicketSuffix, []byte(ticket{session: 5}.encode()), 0o600), nil)
+	for range 2 {
+		claimed, orphans, err := claimTicketFile(file)
+		if claimed.release(); err != nil || len(orphans) > 0 {
+			t.Errorf("got %v, %v", orphans, err)
+		}
+	}
+}
+
 func TestATakeoverLogsIn(t *testing.T) {
 	t.Parallel()
 	directory, reserved := t.TempDir(), listen(t, "127.0.0.1:0")

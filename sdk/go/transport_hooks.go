@@ -52,6 +52,7 @@ func newHookTransport(lookup lookupFunc, security *security, timeout time.Durati
 
 // connect starts the client and its heartbeat. It does not wait for a server.
 func (t *hookTransport) connect(servers []string, options func(*zk.Conn)) (*session, error) {
+	openedAt := now()
 	conn, events, err := zk.Connect(servers, t.requested, zk.WithLogInfo(false), options, zk.WithDialer(t.dial), zk.WithHostProvider(t.hosts))
 	if err != nil {
 		t.close()
@@ -64,7 +65,7 @@ func (t *hookTransport) connect(servers []string, options func(*zk.Conn)) (*sess
 	}()
 	registry.Lock()
 	defer registry.Unlock()
-	return startSession(conn, t, t.requested), nil
+	return startSession(conn, t, t.requested, openedAt), nil
 }
 
 // logFailure reports a failure that comes too late for Connect to return it.

@@ -1,0 +1,81 @@
+package quorate
+
+// The requests of a job's attempt once it has the lock: record the run, and then its result.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"quorate/sdk/go/internal/rules"
+)
+
+// A jobHolder is used by one goroutine at a time.
+type jobHolder struct {
+	*tenure
+	job     *PeriodicJob
+	request rules.Call
+	// createdMs is the servers' time at the creation of the holder's znode.
+	createdMs int64
+	// period is set once the attempt may be in the record.
+	period string
+}
+
+func (h *jobHolder) runner() *rules.Runner {
+	serversMs := h.createdMs + (now() - h.grant.createdAt).Milliseconds()
+	return &rules.Runner{Identity: h.identity, Token: h.grant.token, ServersMs: rules.ClampMs(serversMs)}
+}
+
+// begin decides and stores the change, provided that the holder's znode exists. It is safe to repeat.
+func (h *jobHolder) begin() (v rules.Verdict, err error) {
+	if first := h.job.lock.session; first != h.session {
+		// The work reads through the program's connection, whose server may not have the last holder's writes yet.
+		if _, err := first.conn.Sync(h.job.path); err != nil {
+			return v, err
+		}
+	}
+	for {
+		exists, stat, err := h.session.conn.Exists(h.grant.node)
+		if err != nil {
+			return v, err
+		} else if !exists {
+			return v, fmt.Errorf("%w: %s: the holder's znode is gone", ErrLost, h.path)
+		}
+		h.createdMs = stat.Ctime
+		store := jobStore{job: h.job, conn: h.session.conn}
+		if err := store.read(); err != nil {
+			return v, err
+		}
+		v = store.decide(h.request, h.runner())
+		h.period = cmp.Or(v.Decision.Period, h.period)
+		if err := store.commit(&zk.CheckVersionRequest{Path: h.grant.node, Version: -1}); !isConflict(err) {
+			return v, err
+		}
+	}
+}
+
+// finish records the result through any outage, even in a new session, unless another attempt at the period has begun.
+func (h *jobHolder) finish(outcome rules.Outcome, took time.Duration) error {
+	runner := h.runner()
+	_, err := persist(context.Background(), h.session, func() (bool, error) {
+		// The server of a new session may not have the run yet.
+		if _, err := h.session.conn.Sync(h.job.path); err != nil {
+			return false, err
+		}
+		for {
+			store := jobStore{job: h.job, conn: h.session.conn}
+			if err := store.read(); err != nil {
+				return false, err
+			}
+			if !store.Finish(h.period, runner, outcome, took.Milliseconds()) {
+				return false, fmt.Errorf("%w: %s: another attempt has begun", ErrLost, h.path)
+			}
+			if err := store.commit(); !isConflict(err) {
+				return false, err
+			}
+		}
+	})
+	return err
+}
