@@ -1,7 +1,8 @@
-// A billing service: the leader charges all due orders once per period, and any instance charges one on request.
+// A billing service: one instance charges every subscriber once a day, and any instance charges an order on request.
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -21,9 +22,8 @@ import (
 )
 
 type service struct {
-	db       *sql.DB
-	conn     *zk.Conn
-	election *quorate.Election
+	db   *sql.DB
+	conn *zk.Conn
 }
 
 // pay charges an order if it is unpaid. The stop signal cancels ctx, and the driver then cancels the statement.
@@ -39,12 +39,12 @@ func (s *service) pay(ctx context.Context, order int64) (charged bool, err error
 	return charged, err
 }
 
-// lead bills once per period. A new leader first finishes a period that its predecessor has left unfinished.
-func (s *service) lead(ctx context.Context, token int64) error {
-	job := quorate.NewPeriodicJob(s.conn, "/billing/job", quorate.WithRetryAfter(time.Second))
-	return job.Run(ctx, time.Second, func(ctx context.Context, run quorate.JobRun) error {
+// bill charges each period's orders until ctx is done. Every instance calls it, and one of them runs each period.
+func (s *service) bill(ctx context.Context, interval time.Duration) error {
+	job := quorate.NewPeriodicJob(s.conn, "/billing/job", quorate.WithCatchUp(), quorate.WithRetryAfter(time.Second))
+	return job.Run(ctx, interval, func(ctx context.Context, run quorate.JobRun) error {
 		var orders pq.Int64Array
-		if err := s.db.QueryRowContext(ctx, "SELECT ARRAY(SELECT due_orders($1, $2))", token, run.Period).Scan(&orders); err != nil {
+		if err := s.db.QueryRowContext(ctx, "SELECT ARRAY(SELECT due_orders($1, $2))", run.Token, run.Period).Scan(&orders); err != nil {
 			return err
 		}
 		for _, order := range orders {
@@ -72,24 +72,11 @@ func (s *service) postPayment(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, `{"charged":%t}`, charged)
 }
 
-func (s *service) getLeader(w http.ResponseWriter, r *http.Request) {
-	switch leader, err := s.election.Leader(r.Context()); {
-	case err != nil:
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-	case leader == nil:
-		http.NotFound(w, r)
-	default:
-		fmt.Fprint(w, leader.Identity)
-	}
-}
-
-func (s *service) getLiveness(w http.ResponseWriter, _ *http.Request) {
-	if !s.election.IsLive() {
-		w.WriteHeader(http.StatusServiceUnavailable)
-	}
-}
-
 func run() error {
+	seconds, err := strconv.Atoi(cmp.Or(os.Getenv("BILLING_INTERVAL_SECONDS"), "86400"))
+	if err != nil {
+		return fmt.Errorf("BILLING_INTERVAL_SECONDS must be a whole number: %w", err)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
@@ -102,12 +89,11 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	defer conn.Close() // only after the requests and the leader's work have ended
+	defer conn.Close() // only after the requests and the job have ended
 
-	s := &service{db, conn, quorate.NewElection(conn, "/billing/leader")}
+	s := &service{db, conn}
 	http.HandleFunc("POST /orders/{order}/pay", s.postPayment)
-	http.HandleFunc("GET /leader", s.getLeader)
-	http.HandleFunc("GET /livez", s.getLiveness)
+	http.HandleFunc("GET /livez", func(http.ResponseWriter, *http.Request) {}) // the process exits if the job ends
 	server := &http.Server{Addr: os.Getenv("LISTEN"), ReadHeaderTimeout: 10 * time.Second}
 
 	failure := make(chan error, 1)
@@ -118,7 +104,7 @@ func run() error {
 			stop()
 		}
 	}()
-	err = s.election.Run(ctx, s.lead)
+	err = s.bill(ctx, time.Duration(seconds)*time.Second)
 	return errors.Join(err, server.Shutdown(context.Background()), <-failure)
 }
 
