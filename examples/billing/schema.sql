@@ -2,16 +2,17 @@
 
 CREATE TABLE subscribers (
     id    bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
-    cents integer NOT NULL
+    cents integer NOT NULL,
+    since date NOT NULL DEFAULT current_date
 );
 
 CREATE TABLE orders (
     id         bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     subscriber bigint NOT NULL REFERENCES subscribers,
-    month      date NOT NULL DEFAULT date_trunc('month', now() AT TIME ZONE 'UTC'),
-    cents      integer NOT NULL,
-    period     timestamptz -- the job's period that created the order
+    period     text NOT NULL, -- as the job names it, such as 2027-01-05
+    cents      integer NOT NULL
 );
+CREATE INDEX ON orders (period, subscriber);
 
 -- Stands for a payment provider, so no constraint prevents a second charge.
 CREATE TABLE charges (
@@ -21,7 +22,7 @@ CREATE TABLE charges (
 );
 CREATE INDEX ON charges (order_id);
 
-CREATE VIEW unpaid AS SELECT id FROM orders WHERE NOT EXISTS (SELECT FROM charges WHERE order_id = orders.id);
+CREATE VIEW unpaid AS SELECT id, period FROM orders WHERE NOT EXISTS (SELECT FROM charges WHERE order_id = orders.id);
 
 -- The highest fencing token seen for each lock.
 CREATE TABLE fences (
@@ -38,12 +39,12 @@ BEGIN
     END IF;
 END $$;
 
--- For the leader: creates this month's missing orders, and returns all unpaid ones.
-CREATE FUNCTION due_orders(token bigint, period timestamptz DEFAULT NULL) RETURNS SETOF bigint LANGUAGE sql AS $$
-    CALL check_token('leader', token);
-    INSERT INTO orders (subscriber, cents, period) SELECT id, cents, period FROM subscribers WHERE NOT EXISTS (
-        SELECT FROM orders WHERE subscriber = subscribers.id AND month = date_trunc('month', now() AT TIME ZONE 'UTC'));
-    SELECT id FROM unpaid ORDER BY id;
+-- For the job: creates a period's missing orders, and returns its unpaid ones. The period may have ended long ago.
+CREATE FUNCTION due_orders(token bigint, period text) RETURNS SETOF bigint LANGUAGE sql AS $$
+    CALL check_token('job', token);
+    INSERT INTO orders (subscriber, period, cents) SELECT id, period, cents FROM subscribers
+        WHERE since <= period::date AND id NOT IN (SELECT subscriber FROM orders WHERE period = due_orders.period);
+    SELECT id FROM unpaid WHERE period = due_orders.period ORDER BY id;
 $$;
 
 -- Returns true if the order is unpaid. The token is recorded first, so no earlier holder can charge after this read.

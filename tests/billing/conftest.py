@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from database import Database, run_postgres
-from fleet import SERVICES, Fleet, build
+from fleet import INTERVAL, SERVICES, Fleet, build
 from quorate_locks.testing import Ensemble
 
 from tests.support.product import QUORATE
@@ -34,6 +34,11 @@ def database(postgres_port: int) -> Iterator[Database]:
 def ensemble() -> Iterator[Ensemble]:
     with Ensemble(binary=QUORATE) as ensemble:
         yield ensemble
+
+
+@pytest.fixture
+def one_second_periods(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(INTERVAL, "1")
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +55,7 @@ class Database:
         self._connection = psycopg.connect(self.url, autocommit=True, row_factory=namedtuple_row)
         for script in (EXAMPLE / "schema.sql", HERE / "recorder.sql"):
             self._connection.execute(script.read_text())
+        self.rows("INSERT INTO subscribers (cents, since) VALUES (101, '-infinity'), (102, '-infinity')")
 
     def close(self) -> None:
         print("the last calls:", *self.rows("SELECT calls::text FROM calls ORDER BY id DESC LIMIT 60"), sep="\n")
@@ -66,13 +68,11 @@ class Database:
     def await_row(self, sql: str, *parameters: object) -> Any:
         return wait_for(f"{sql} {parameters}", lambda: self.rows(sql, *parameters))[0]
 
-    def add_subscribers(self) -> None:
-        self.rows("INSERT INTO subscribers (cents) SELECT generate_series(101, 110)")
-
-    def add_order(self) -> int:
-        [order] = self.rows("""WITH added AS (INSERT INTO subscribers (cents) VALUES (999) RETURNING id, cents)
-            INSERT INTO orders (subscriber, cents) TABLE added RETURNING id""")
-        return int(order.id)
+    def add_order(self, period: str) -> int:
+        """Adds an order to a period, for a subscriber who gets no others."""
+        sql = """WITH added AS (INSERT INTO subscribers (cents, since) VALUES (999, 'infinity') RETURNING id, cents)
+            INSERT INTO orders (subscriber, cents, period) SELECT *, %s FROM added RETURNING id"""
+        return int(self.await_row(sql, period).id)
 
     def close_gate(self, step: str) -> None:
         self.rows("INSERT INTO gates VALUES (%s)", step)
@@ -87,13 +87,27 @@ class Database:
         return str(self.await_row("SELECT outcome FROM calls WHERE id = %s AND ended IS NOT NULL", call.id).outcome)
 
     def await_billing(self) -> None:
-        missed = "SELECT id FROM subscribers EXCEPT SELECT subscriber FROM orders JOIN charges ON order_id = id"
-        wait_for("a charge for every subscriber", lambda: not self.rows(missed))
+        """Waits until every period of one second is paid, up to the next one."""
+        end = datetime.now(UTC) + timedelta(seconds=1)
+        self.await_row("SELECT id FROM calls WHERE period::timestamptz > %s", end)
+        missed = """SELECT start FROM ledger WHERE start <= %s AND charged IS NULL
+            UNION SELECT period::timestamptz FROM unpaid WHERE period::timestamptz <= %s"""
+        wait_for(f"all charges until {end}", lambda: not self.rows(missed, end, end))
 
-    def wrong_totals(self) -> list[Any]:
-        return self.rows("""SELECT s.id, s.cents, sum(c.cents)
-            FROM subscribers s LEFT JOIN orders o ON subscriber = s.id LEFT JOIN charges c ON order_id = o.id
-            GROUP BY s.id, month HAVING sum(c.cents) IS DISTINCT FROM s.cents""")
+    def wrong_charges(self) -> list[Any]:
+        """Returns the subscribers and periods whose charges differ from the price."""
+        return self.rows("""SELECT subscriber, period, s.cents, sum(c.cents)
+            FROM subscribers s JOIN orders o ON subscriber = s.id JOIN charges c ON order_id = o.id
+            GROUP BY s.id, subscriber, period HAVING sum(c.cents) <> s.cents""")
+
+    def period_of(self, call: Any) -> str:
+        return str(call.period or self.await_row("SELECT period FROM orders WHERE id = %s", call.order_id).period)
+
+    def repeated_periods(self) -> list[str]:
+        """Returns a period once for each attempt after its first."""
+        sql = """SELECT period FROM calls WHERE period IS NOT NULL
+            EXCEPT ALL SELECT DISTINCT period FROM calls ORDER BY period"""
+        return [row.period for row in self.rows(sql)]
 
     def overlaps(self) -> set[tuple[int, int]]:
         """Returns the order and token of each grant whose work continued after its successor's had started."""

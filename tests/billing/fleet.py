@@ -27,6 +27,7 @@ SERVICES = {
     "go": [f"{BUILD}/billing"],
     "java": [*JAVA, "billing.Application"],
 }
+INTERVAL = "BILLING_INTERVAL_SECONDS"
 PLAIN = {"python": [sys.executable, f"{HERE}/plain/plain.py"], "go": [f"{BUILD}/plain"], "java": [*JAVA, "Plain"]}
 
 
@@ -101,11 +102,14 @@ class Fleet:
         self._language, self._ensemble, self._database, self._logs = language, ensemble, database, logs
         self.instances: dict[str, Instance] = {}
 
-    def start(self, count: int, *, plain: bool = False) -> list[Instance]:
+    def start(self, count: int, *, plain: bool = False, partitioned: bool = False) -> list[Instance]:
         command = (PLAIN if plain else SERVICES)[self._language]
         names = [f"{'plain' if plain else 'new'}-{len(self.instances) + i}" for i in range(count)]
         for name in names:
-            self.instances[name] = Instance(name, command, self._ensemble.link(), self._database.url, self._logs)
+            link = self._ensemble.link()
+            if partitioned:
+                link.cut()
+            self.instances[name] = Instance(name, command, link, self._database.url, self._logs)
         for name in names:
             wait_for(f"{name} to start", self.instances[name].is_live)
         return [self.instances[name] for name in names]

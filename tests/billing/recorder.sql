@@ -3,9 +3,9 @@
 
 CREATE EXTENSION dblink;
 
--- The leader's call has a period, and the order_id 0. The outcome is 'ok' or an SQLSTATE.
+-- The job's call has a period, and the order_id 0. The outcome is 'ok' or an SQLSTATE.
 CREATE TABLE calls (
-    id serial, instance text, step text, order_id bigint, token bigint, period timestamptz,
+    id serial, instance text, step text, order_id bigint, token bigint, period text,
     began timestamptz DEFAULT clock_timestamp(), ended timestamptz, outcome text
 );
 
@@ -21,6 +21,15 @@ CREATE VIEW overlapping AS
     SELECT a.instance, order_id, a.token, b.instance AS successor, a.ended::text, b.began::text
     FROM grants a JOIN grants b USING (order_id) WHERE a <> b AND b.began BETWEEN a.began AND a.ended;
 
+-- Each subscriber's charges for each period of one second, from the job's first period on, whether or not that period has run.
+CREATE VIEW ledger AS
+    SELECT start, s.id AS subscriber, s.cents, sum(c.cents) AS charged
+    FROM generate_series((SELECT min(period)::timestamptz FROM calls), now(), '1 s') start
+        JOIN subscribers s ON since <= start
+        LEFT JOIN orders o ON (o.subscriber, o.period::timestamptz) = (s.id, start)
+        LEFT JOIN charges c ON order_id = o.id
+    GROUP BY start, s.id;
+
 CREATE FUNCTION committed(statement text) RETURNS integer LANGUAGE plpgsql AS $$
 BEGIN
     IF dblink_get_connections() IS NULL THEN
@@ -35,7 +44,7 @@ ALTER FUNCTION claim_order SET SCHEMA example;
 ALTER FUNCTION charge_order SET SCHEMA example;
 ALTER PROCEDURE check_token SET SCHEMA example;
 
-CREATE FUNCTION recorded(step text, order_id bigint, token bigint, period timestamptz DEFAULT NULL)
+CREATE FUNCTION recorded(step text, order_id bigint, token bigint, period text DEFAULT NULL)
 RETURNS SETOF text LANGUAGE plpgsql AS $$
 DECLARE
     own integer := nextval('calls_id_seq');
@@ -64,7 +73,7 @@ EXCEPTION WHEN query_canceled OR others THEN
     RAISE;
 END $$;
 
-CREATE FUNCTION due_orders(bigint, timestamptz DEFAULT NULL) RETURNS SETOF bigint LANGUAGE sql
+CREATE FUNCTION due_orders(bigint, text) RETURNS SETOF bigint LANGUAGE sql
     AS $$ SELECT recorded('due_orders', 0, $1, $2)::bigint $$;
 CREATE FUNCTION claim_order(bigint, bigint) RETURNS boolean LANGUAGE sql AS $$ SELECT recorded('claim_order', $1, $2)::boolean $$;
 CREATE FUNCTION charge_order(bigint, bigint) RETURNS boolean LANGUAGE sql AS $$ SELECT recorded('charge_order', $1, $2)::boolean $$;

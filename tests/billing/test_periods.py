@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 from database import CANCELLED, STALE_TOKEN, Database, run_postgres
-from fleet import SERVICES, Service, build
+from fleet import INTERVAL, SERVICES, Service, build
 from named_servers import CONNECT, NAMES, NamedServers
 from support import wait_for
 
@@ -26,34 +26,16 @@ OUTAGE_S, RESUME_S = 120, 2
 # Go's resolver caches /etc/hosts for 5 s, though not DNS. Each step of the rollout outlasts that.
 PERIODS_PER_STEP = 7
 
-# The first call for a period adds a subscriber, so that every period has one payment to make.
-SUBSCRIBER_PER_PERIOD = """
-    ALTER TABLE subscribers ADD joined timestamptz UNIQUE;
-    CREATE FUNCTION subscribe() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-        INSERT INTO subscribers (cents, joined) VALUES (100, NEW.period) ON CONFLICT DO NOTHING;
-        RETURN NEW;
-    END $$;
-    CREATE TRIGGER subscribe AFTER INSERT ON calls
-        FOR EACH ROW WHEN (NEW.step = 'due_orders') EXECUTE FUNCTION subscribe()
-"""
-# A period is late if a later one began before its payment was made.
-PERIODS = """
-    SELECT joined AS period,
-        (SELECT count(*) FROM calls WHERE period = joined) AS runs,
-        (SELECT count(*) FROM orders JOIN charges ON order_id = id WHERE subscriber = s.id) AS charges,
-        EXISTS (
-            SELECT FROM orders JOIN calls charge ON charge.order_id = orders.id
-                JOIN calls later ON later.period > joined
-            WHERE subscriber = s.id AND charge.outcome = 'ok' AND later.began < charge.ended
-        ) AS is_late
-    FROM subscribers s WHERE joined <= %s ORDER BY joined
+# The periods that had a charge after a later period had begun.
+LATE_PERIODS = """
+    SELECT DISTINCT orders.period FROM orders JOIN calls charge ON charge.order_id = orders.id AND charge.outcome = 'ok'
+    WHERE EXISTS (SELECT FROM calls later WHERE later.period > orders.period AND later.began < charge.ended)
 """
 
 
 class Scenario:
     def __init__(self, cleanup: ExitStack, language: str, directory: Path) -> None:
         self._database = cleanup.enter_context(closing(Database(cleanup.enter_context(run_postgres()))))
-        self._database.rows(SUBSCRIBER_PER_PERIOD)
         self._servers = NamedServers(cleanup, directory)
         self._servers.start(*NAMES)
         self._services = {}
@@ -65,17 +47,15 @@ class Scenario:
         # Another language's startup would take the CPU during this one's measurements.
         (directory / "starting").unlink()
         wait_for("the other languages to start", lambda: not list(directory.parent.glob("*/starting")))
-        # The times in which periods may be skipped: startup, and each fault until its next charge.
-        self._gaps = [(0.0, self._await_periods(3).timestamp())]
-        self._interrupted: list[Any] = []
+        self._await_periods(3)
+        self._interrupted: list[str] = []
 
     def roll_out(self) -> list[float]:
         """Returns for each step the time from a session with a remaining server to the next charge."""
         delays = []
         for number in NAMES:
-            began = time.time()
             self._servers.stop_and_readdress(number)
-            delays.append(self._resume(began, self._servers.first_session(*NAMES.keys() - {number})))
+            delays.append(self._resume(self._servers.first_session(*NAMES.keys() - {number})))
             self._servers.start(number)
             self._await_periods(PERIODS_PER_STEP)
         self._servers.assert_old_addresses_are_unused()
@@ -83,60 +63,52 @@ class Scenario:
 
     def outage(self) -> float:
         """Returns the time from the first session to the next charge."""
-        began, call = time.time(), self._stall()
+        call = self._stall()
         self._servers.kill()
         ends = time.monotonic() + OUTAGE_S
         assert self._database.outcome(call) == CANCELLED
         self._database.open_gate("charge_order")
         time.sleep(ends - time.monotonic())
         assert self._database.rows("SELECT * FROM calls WHERE id > %s", call.id) == []
-        delay = self._resume(began, self._servers.start(*NAMES))
+        delay = self._resume(self._servers.start(*NAMES))
         self._await_periods(3)
         return delay
 
     def crash(self) -> float:
         """Returns the time from the crash to the next charge, which includes the session timeout."""
-        began, call = time.time(), self._stall()
+        call = self._stall()
         self._services.pop(call.instance).kill()
-        delay = self._resume(began, time.time())
+        delay = self._resume(time.time())
         self._database.open_gate("charge_order")
         assert self._database.outcome(call) == STALE_TOKEN
         assert self._database.overlaps() == {(call.order_id, call.token)}
         return delay
 
     def judge(self) -> None:
-        """Each period is charged once and in order. Only an interrupted one runs twice, and only a fault skips any."""
-        rows = self._database.rows(PERIODS, self._await_periods(3))
-        for row in rows:
-            assert (row.runs, row.charges, row.is_late) == (1 + self._interrupted.count(row.period), 1, False), row
-        billed = {int(row.period.timestamp()) for row in rows}
-        for skipped in set(range(min(billed), max(billed))) - billed:
-            assert any(began - 1 < skipped < ended for began, ended in self._gaps), (skipped, self._gaps)
+        """Every period is charged once and in order, also those of the outage. Only an interrupted one runs twice."""
+        self._database.await_billing()
+        assert self._database.wrong_charges() == []
+        assert self._database.repeated_periods() == self._interrupted
+        assert self._database.rows(LATE_PERIODS) == []
         assert all(service.is_live() for service in self._services.values())
-        print(len(rows), "periods were billed")
+        print(len(self._database.rows("SELECT DISTINCT period FROM orders")), "periods were billed")
 
     def _stall(self) -> Any:
         self._database.close_gate("charge_order")
         call = self._database.stalled_call("charge_order")
-        self._interrupted.append(self._database.await_row("SELECT * FROM orders WHERE id = %s", call.order_id).period)
+        self._interrupted.append(self._database.period_of(call))
         return call
 
-    def _next_charge(self, after: float) -> float:
+    def _resume(self, since: float) -> float:
+        """Returns the time from `since` to the end of the next charge."""
         sql = "SELECT ended FROM calls WHERE step = 'charge_order' AND outcome = 'ok' AND began > %s ORDER BY id"
-        return float(self._database.await_row(sql, datetime.fromtimestamp(after, UTC)).ended.timestamp())
+        charge = self._database.await_row(sql, datetime.fromtimestamp(since, UTC))
+        return round(float(charge.ended.timestamp()) - since, 2)
 
-    def _resume(self, fault_began: float, since: float) -> float:
-        charged = self._next_charge(since)
-        self._gaps.append((fault_began, charged))
-        return round(charged - since, 2)
-
-    def _await_periods(self, count: int) -> datetime:
-        """Waits for `count` more periods, and returns the last of them."""
-        sql = "SELECT joined FROM subscribers WHERE joined > %s ORDER BY joined OFFSET %s"
-        now = datetime.now(UTC)
-        self._database.await_row(sql, now, count)
-        last: datetime = self._database.await_row(sql, now, count - 1).joined
-        return last
+    def _await_periods(self, count: int) -> None:
+        """Waits until the job has caught up, and has begun `count` more periods."""
+        sql = "SELECT DISTINCT period FROM calls WHERE period::timestamptz > %s OFFSET %s"
+        self._database.await_row(sql, datetime.now(UTC), count)
 
 
 def run_scenario(language: str, directory: Path) -> None:
@@ -154,7 +126,7 @@ def scenarios(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
 
     def run(language: str, directory: Path) -> Any:
         try:
-            run_isolated([__file__, language, directory], directory / "scenario.log")
+            run_isolated([__file__, language, directory], directory / "scenario.log", **{INTERVAL: "1"})
         finally:
             (directory / "starting").unlink(missing_ok=True)
         return json.loads((directory / "delays.json").read_text())

@@ -4,15 +4,13 @@ import java.net.InetSocketAddress;
 import java.util.Random;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
-import org.apache.curator.framework.recipes.leader.LeaderSelector;
-import org.apache.curator.framework.recipes.leader.LeaderSelectorListenerAdapter;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.retry.RetryOneTime;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 
-/** The service before the adoption, with Curator's recipes. A random negative number identifies each grant. */
-final class Plain extends LeaderSelectorListenerAdapter {
+/** The payment endpoint before the adoption, with Curator's mutex. A random negative number identifies each grant. */
+final class Plain {
     private static final JdbcTemplate DATABASE =
             new JdbcTemplate(new DriverManagerDataSource(System.getenv("SPRING_DATASOURCE_URL")));
 
@@ -29,23 +27,9 @@ final class Plain extends LeaderSelectorListenerAdapter {
         }
     }
 
-    @Override
-    public void takeLeadership(CuratorFramework client) throws Exception {
-        long grant = new Random().nextLong(Long.MIN_VALUE, 0);
-        while (true) {
-            for (long order : DATABASE.queryForList("SELECT due_orders(?)", Long.class, grant)) {
-                pay(client, order);
-            }
-            Thread.sleep(1000);
-        }
-    }
-
     public static void main(String[] arguments) throws IOException {
         var client = CuratorFrameworkFactory.newClient(System.getenv("QUORATE_SERVER"), 10_000, 10_000, new RetryOneTime(100));
         client.start();
-        var selector = new LeaderSelector(client, "/billing/leader", new Plain());
-        selector.autoRequeue();
-        selector.start();
         var server = HttpServer.create(new InetSocketAddress("127.0.0.1", Integer.parseInt(System.getenv("SERVER_PORT"))), 0);
         server.createContext("/", exchange -> {
             try (exchange) {

@@ -1,4 +1,4 @@
-// The service before the adoption, with go-zookeeper's Lock. A random negative number identifies each grant.
+// The payment endpoint before the adoption, with go-zookeeper's Lock. A random negative number identifies each grant.
 package main
 
 import (
@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/go-zookeeper/zk"
-	"github.com/lib/pq"
+	_ "github.com/lib/pq"
 )
 
 func must(err error) {
@@ -38,14 +38,5 @@ func main() {
 	}
 	http.HandleFunc("/livez", func(http.ResponseWriter, *http.Request) {})
 	http.HandleFunc("/orders/", func(_ http.ResponseWriter, r *http.Request) { pay(strings.Split(r.URL.Path, "/")[2]) })
-	go func() { must(http.ListenAndServe(os.Getenv("LISTEN"), nil)) }()
-
-	must(zk.NewLock(conn, "/billing/leader", zk.WorldACL(zk.PermAll)).Lock())
-	for grant := -rand.Int63(); ; time.Sleep(time.Second) {
-		var orders pq.StringArray
-		must(db.QueryRow("SELECT ARRAY(SELECT due_orders($1))", grant).Scan(&orders))
-		for _, order := range orders {
-			pay(order)
-		}
-	}
+	must(http.ListenAndServe(os.Getenv("LISTEN"), nil))
 }

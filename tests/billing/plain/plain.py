@@ -1,9 +1,7 @@
-"""The service before the adoption, with kazoo's recipes. A random negative number identifies each grant."""
+"""The payment endpoint before the adoption, with kazoo's Lock. A random negative number identifies each grant."""
 
 import os
 import random
-import threading
-import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import psycopg
@@ -24,14 +22,6 @@ def pay(order: int) -> None:
             query("SELECT charge_order(%s, %s)", order, grant)
 
 
-def lead() -> None:
-    grant = -random.getrandbits(62)
-    while True:
-        for order in query("SELECT due_orders(%s)", grant):
-            pay(order)
-        time.sleep(1)
-
-
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.send_response(200)
@@ -43,6 +33,4 @@ class Handler(BaseHTTPRequestHandler):
 
 
 client.start()
-server = ThreadingHTTPServer(("127.0.0.1", int(os.environ["SERVER_PORT"])), Handler)
-threading.Thread(target=server.serve_forever, daemon=True).start()
-client.Election("/billing/leader").run(lead)
+ThreadingHTTPServer(("127.0.0.1", int(os.environ["SERVER_PORT"])), Handler).serve_forever()
