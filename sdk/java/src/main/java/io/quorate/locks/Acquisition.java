@@ -22,7 +22,7 @@ final class Acquisition {
     private final Wait wait;
     private final boolean mustComplete;
     private Supplier<CompletableFuture<?>> beforeRelease = () -> NO_STEP;
-    private String holder;
+    private Place place;
 
     /** If {@code mustComplete}, work that returns after it has seen the stop signal counts as stopped. */
     Acquisition(Target target, long limitNs, boolean mustComplete) {
@@ -43,9 +43,9 @@ final class Acquisition {
         beforeRelease = step;
     }
 
-    /** Returns the path of the holder's znode, once the work has started. */
-    String holder() {
-        return holder;
+    /** Returns the holder's place, once the work has started. */
+    Place place() {
+        return place;
     }
 
     /** Returns false if the lock stayed taken until the limit. */
@@ -63,8 +63,7 @@ final class Acquisition {
         CompletableFuture<?> lastStep = NO_STEP;
         try {
             tenure.enter();
-            Place place = contender.acquire();
-            holder = place.node();
+            place = contender.acquire();
             watch = new HolderWatch(place, tenure);
             tenure.run(place.token, place.owner, work);
             if (mustComplete) {

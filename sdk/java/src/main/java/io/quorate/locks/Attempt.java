@@ -1,58 +1,80 @@
 package io.quorate.locks;
 
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import io.quorate.locks.JobRecord.Outcome;
+import io.quorate.locks.JobRecord.Runner;
+import io.quorate.locks.JobRecord.Verdict;
 import io.quorate.locks.JobStatus.State;
-import java.time.Duration;
-import java.time.Instant;
+import io.quorate.locks.JobStore.Snapshot;
+import java.util.LinkedHashSet;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.BiFunction;
 import java.util.function.BooleanSupplier;
+import org.apache.zookeeper.data.Stat;
 
-/** One turn at a job's lock: chooses a period, records its start, runs the work, and records the result before the release. */
+/** One turn at a job's lock: decides, records the start of any run, runs the work, and records the result before the release. */
 final class Attempt {
-    /** Decides under the lock. */
-    interface Choice {
-        /** Returns the period to run, or null. {@code last} is null if the job has never run. */
-        Period of(JobStatus last) throws Exception;
-    }
+    final Tenure tenure;
+    /** The decision under the lock. It is null if the lock stayed taken. */
+    Verdict verdict;
 
-    final Acquisition acquisition;
-
+    private final Target job;
     private final Target lock;
     private final Session session;
-    private final JobRecord record;
-    private JobStatus begun;
+    private final Acquisition acquisition;
+    /** The run whose start was sent to the servers, or null. */
+    private Decision.Run begun;
+    /** The servers' time minus {@link Clock#now}, in milliseconds. */
+    private long serversOffsetMs;
     private long beganNs;
+    private boolean hasWorked;
     private boolean isDone;
     private Exception unrecorded;
 
     Attempt(Target job, Target lock, Session session, long limitNs) {
+        this.job = job;
         this.lock = lock;
         this.session = session;
-        record = new JobRecord(job, session);
         acquisition = new Acquisition(lock, session, limitNs, true);
+        tenure = acquisition.tenure;
     }
 
-    boolean hasBegun() {
-        return begun != null;
+    /** Returns true if the work was started. */
+    boolean hasWorked() {
+        return hasWorked;
     }
 
     /** Returns true if the work has failed, and the servers have not rejected the record of that. */
     boolean hasFailed() {
-        return hasBegun() && unrecorded == null && acquisition.tenure.hasFailed();
+        return hasWorked && unrecorded == null && tenure.hasFailed();
+    }
+
+    /** Returns this holder with the servers' present time, once it has the lock. */
+    Runner runner() {
+        return new Runner(lock.identity, tenure.token(), JobRecord.clampMs(serversOffsetMs + NANOSECONDS.toMillis(Clock.now())));
     }
 
     /**
-     * Returns true if this attempt has completed a period.
+     * Returns normally if there was nothing to run, or if the period is recorded as done.
      *
      * @param isPatient whether finished work should still wait for the end of an outage, so that it is not repeated
      */
-    boolean run(Calls calls, Choice choice, JobWork work, BooleanSupplier isPatient) throws Exception {
+    void run(Calls calls, BiFunction<JobRecord, Runner, Verdict> decide, JobWork work, BooleanSupplier isPatient)
+            throws Exception {
         acquisition.beforeRelease(() -> finish(isPatient));
         try {
-            if (!calls.run(acquisition, held -> begin(held, choice, work))) {
-                Tenure.LOG.warn("not running the job: another host has held {} for the whole interval", lock.path);
-            }
+            calls.run(acquisition, held -> {
+                if (begin(decide) instanceof Decision.Run run) {
+                    held.check();
+                    hasWorked = true;
+                    beganNs = System.nanoTime();
+                    tenure.runAsJob(lease -> work.run(new JobRun(tenure, run)));
+                }
+            });
         } catch (LockException.Lost error) {
-            // The fenced write proves that the lock was lost only afterwards.
+            // The record proves that no other attempt had begun.
             if (!isDone) {
                 throw error;
             }
@@ -60,65 +82,77 @@ final class Attempt {
         if (unrecorded != null) {
             throw unrecorded;
         }
-        return isDone;
     }
 
-    private void begin(Lease held, Choice choice, JobWork work) throws Exception {
-        // The stop signal interrupts this wait.
-        Wait wait = new Wait(session, lock.path, Wait.FOREVER);
-        JobStatus last = record.read(wait, true);
-        Period period = choice.of(last);
-        if (period != null) {
-            if (last != null && last.state() != State.DONE && Period.compare(period.name, last.period()) > 0) {
-                Tenure.LOG.error("abandoning the period {} under {} after {} attempts, because a later one is due",
-                        last.period(), lock.path, last.attempt());
-            }
-            JobStatus status = JobStatus.begin(last, period, lock.identity, held.token(), Instant.now());
-            record.write(wait, acquisition.holder(), status, false);
-            begun = status;
-            beganNs = System.nanoTime();
-            held.check();
-            JobRun run = new JobRun(acquisition.tenure, status);
-            work.run(run);
-            run.refuseIfSignalled();
+    /** The stop signal interrupts these waits. */
+    private Decision begin(BiFunction<JobRecord, Runner, Verdict> decide) throws Exception {
+        Session first = Session.of(job.client);
+        if (first != session) {
+            // The work reads through the program's own session, whose server may lag.
+            new JobStore(job, first, new Wait(first, job.path, Wait.FOREVER)).sync();
         }
+        JobStore store = new JobStore(job, session, new Wait(session, job.path, Wait.FOREVER));
+        Place holder = acquisition.place();
+        // A commit whose response is lost may have stored these.
+        Set<Notice> notices = new LinkedHashSet<>();
+        Snapshot read;
+        do {
+            read = store.read();
+            Stat own = store.stat(holder.node());
+            if (own == null) {
+                tenure.lose("the holder's znode was deleted");
+                tenure.check();
+            }
+            serversOffsetMs = own.getCtime() - NANOSECONDS.toMillis(holder.sentAt);
+            verdict = decide.apply(read.record(), runner());
+            notices.addAll(verdict.notices());
+            begun = verdict.decision() instanceof Decision.Run run ? run : null;
+        } while (!store.commit(read, holder.node()));
+        notices.forEach(it -> it.log(job.path));
+        return verdict.decision();
     }
 
-    /**
-     * Starts the write of the result, which continues through any outage, and waits for it while the caller may.
-     * The write succeeds only if no other host has taken over, so finished work also counts after the lease has ended.
-     * A run that has ended early and is lost writes nothing, and counts like a crash.
-     */
+    /** Returns null for a run that the loss of a lock has ended. The next holder counts that like a crash. */
+    private Outcome outcome() {
+        if (tenure.failure() == null) {
+            return new Outcome(State.DONE, null);
+        }
+        if (hasWorked && tenure.hasFailed()) {
+            return new Outcome(State.FAILED, tenure.failure().toString());
+        }
+        boolean isLost = tenure.loss != null || Tenure.UNCONFIRMED.equals(tenure.cause) || tenure.isEnclosingUnconfirmed();
+        return isLost && hasWorked ? null : new Outcome(State.STOPPED, null);
+    }
+
+    /** Starts the write of the result, which continues through any outage, and waits for it while the caller may. */
     private CompletableFuture<?> finish(BooleanSupplier isPatient) {
-        Tenure tenure = acquisition.tenure;
-        Throwable failure = tenure.failure();
-        if (begun == null || failure != null && tenure.loss != null) {
+        Outcome outcome = begun == null ? null : outcome();
+        if (outcome == null) {
             return CompletableFuture.completedFuture(null);
         }
-        State outcome = failure == null ? State.DONE : tenure.hasFailed() ? State.FAILED : State.STOPPED;
-        CompletableFuture<Void> written =
-                write(begun.end(outcome, String.valueOf(failure), Duration.ofNanos(System.nanoTime() - beganNs)));
+        Throwable failure = tenure.failure();
+        CompletableFuture<Void> written = write(outcome, hasWorked ? NANOSECONDS.toMillis(System.nanoTime() - beganNs) : 0);
         boolean isInterrupted = Thread.interrupted();
         try {
             while (true) {
-                boolean mayOutlastLease = outcome == State.DONE && !isInterrupted;
+                boolean mayOutlastLease = failure == null && !isInterrupted;
                 // The work may have used up the interrupt of an enclosing lock, which would overrun during this wait.
-                BooleanSupplier mayWait = () -> tenure.releaseLimitNs() > 0
-                        || mayOutlastLease && !tenure.isEnclosingUnconfirmed() && isPatient.getAsBoolean();
+                BooleanSupplier mayWait = () -> !tenure.isEnclosingUnconfirmed()
+                        && (tenure.releaseLimitNs() > 0 || mayOutlastLease && isPatient.getAsBoolean());
                 try {
-                    Wait wait = Wait.asLongAs(session, lock.path, mayWait);
+                    Wait wait = Wait.asLongAs(session, job.path, mayWait);
                     written.whenComplete((none, error) -> wait.wake());
                     wait.until(written::isDone, Wait.FOREVER);
                     wait.get(written);
-                    isDone = outcome == State.DONE;
+                    isDone = failure == null;
                     break;
                 } catch (InterruptedException error) {
                     isInterrupted = true;
                 }
             }
         } catch (Wait.Over over) {
-            unrecorded = failure != null ? null : new LockException.Unavailable("the period " + begun.period() + " under "
-                    + lock.path + " has finished, but no server has recorded that yet, so it may run again; "
+            unrecorded = failure != null ? null : new LockException.Unavailable("the period " + begun.period() + " of "
+                    + job.path + " has finished, but no server has recorded that yet, so it may run again; "
                     + "retrying in the background: check " + session.servers());
         } catch (Exception error) {
             unrecorded = error;
@@ -133,13 +167,24 @@ final class Attempt {
         return written;
     }
 
-    private CompletableFuture<Void> write(JobStatus ended) {
+    /** The write depends on the record and not on the holder's znode, so a later session can make it. */
+    private CompletableFuture<Void> write(Outcome outcome, long tookMs) {
+        Runner runner = runner();
         CompletableFuture<Void> written = new CompletableFuture<>();
         Session.THREADS.execute(() -> {
             try {
-                record.write(new Wait(session, lock.path, Wait.FOREVER), acquisition.holder(), ended, true);
+                JobStore store = new JobStore(job, session, new Wait(session, job.path, Wait.FOREVER));
+                Snapshot read;
+                do {
+                    read = store.read();
+                    if (!read.record().finish(begun.period(), runner, outcome, tookMs) && hasWorked) {
+                        throw new LockException.Lost("cannot record the period " + begun.period() + " of " + job.path
+                                + ": its lock was lost, and another attempt has begun", null);
+                    }
+                } while (!store.commit(read, null));
                 written.complete(null);
             } catch (Exception | Error error) {
+                Tenure.LOG.warn("the result of the period {} of {} is not recorded: {}", begun.period(), job.path, "" + error);
                 written.completeExceptionally(error);
             }
         });

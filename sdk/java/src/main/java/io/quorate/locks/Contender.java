@@ -200,6 +200,7 @@ final class Contender {
         Op[] creates = creates(handle.getSessionId());
         creation = isMissing ? directory.create(handle) : null;
         place.isUnsure = true;
+        place.sentAt = Clock.now();
         return Requests.multi(handle, creates);
     }
 

@@ -3,21 +3,21 @@ package io.quorate.locks;
 /** One attempt at a period of a {@link PeriodicJob}, with the token and the stop signal of the job's lock. */
 public final class JobRun implements Lease {
     private final Tenure held;
-    private final JobStatus begun;
+    private final Decision.Run begun;
 
-    JobRun(Tenure held, JobStatus begun) {
+    JobRun(Tenure held, Decision.Run begun) {
         this.held = held;
         this.begun = begun;
     }
 
-    /** Returns the name of the period to process, which may be an earlier one that is unfinished. */
+    /** Returns the name of the period to process, which may be an earlier one that is unfinished or was missed. */
     public String period() {
         return begun.period();
     }
 
     /** Returns the number of this attempt, from 1. It increases after a failure or a crash. */
     public int attempt() {
-        return begun.attempt();
+        return (int) Math.min(begun.attempt(), Integer.MAX_VALUE);
     }
 
     @Override
@@ -32,18 +32,7 @@ public final class JobRun implements Lease {
 
     @Override
     public void fork(Work task) {
-        held.fork(lease -> {
-            task.run(lease);
-            refuseIfSignalled();
-        });
-    }
-
-    /** Work that returns after the stop signal may have obeyed the interrupt, so it does not complete its period. */
-    void refuseIfSignalled() throws LockException.Stopped {
-        // Unlike check, this ignores a deadline that has passed without a signal.
-        if (held.cause != null) {
-            held.check();
-        }
+        held.fork(lease -> held.runAsJob(task));
     }
 
     @Override

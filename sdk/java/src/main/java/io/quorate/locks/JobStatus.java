@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
+import com.google.gson.JsonPrimitive;
 import io.quorate.locks.LockException.IncompatiblePath;
 import java.time.Duration;
 import java.time.Instant;
@@ -23,7 +24,7 @@ public final class JobStatus {
 
     /** Includes the fields that this library does not know. */
     private final JsonObject fields;
-    private final Period period;
+    private final String period;
     private final State state;
     private final int attempt;
     private final String identity;
@@ -48,10 +49,8 @@ public final class JobStatus {
 
     private JobStatus(JsonObject fields) {
         this.fields = fields;
-        // Release 0.5 reads only the field period, so that holds the name in UTC.
-        String name = fields.get("period").getAsString();
-        period = optional("localPeriod").map(local -> new Period(local.getAsString(), name, null))
-                .orElse(new Period(name, null, null));
+        // Release 0.6 stores the name in UTC as the period, and the job's own name here if that differs.
+        period = optional("localPeriod").orElse(fields.get("period")).getAsString();
         state = State.valueOf(fields.get("state").getAsString().toUpperCase(Locale.ROOT));
         attempt = fields.get("attempt").getAsInt();
         identity = fields.get("identity").getAsString();
@@ -60,12 +59,12 @@ public final class JobStatus {
         duration = optional("seconds").map(seconds -> Duration.ofMillis(Math.round(seconds.getAsDouble() * 1000)));
         error = optional("error").map(JsonElement::getAsString);
         lastDone = optional("lastDone").map(done -> done.getAsJsonObject().get("period").getAsString());
-        zone = optional("zone").map(JsonElement::getAsString).orElse(null);
+        zone = optional("zone").map(JsonElement::getAsString).orElse("");
     }
 
     /** Returns the name of the run's period. */
     public String period() {
-        return period.name;
+        return period;
     }
 
     /** Returns the state of the run. */
@@ -135,77 +134,51 @@ public final class JobStatus {
         return toString().getBytes(UTF_8);
     }
 
-    /** Returns the zone in which the job counts days, or null. */
+    /** Returns the name of the zone in which the job counts days, or an empty string. */
     String zone() {
         return zone;
     }
 
-    /** Returns true if {@code name} must not run any more, because it is done or a later period has begun. */
-    boolean covers(String name) {
-        int order = Period.compare(name, period.name);
-        return order < 0 || order == 0 && state == State.DONE;
+    /** Returns the checkpoint of a Rust runner, or null. */
+    JsonElement progress() {
+        return optional("progress").orElse(null);
     }
 
-    /** Returns the period for the loop to run, or null. An unfinished one comes first, for a number of {@code attempts}. */
-    static Period next(JobStatus last, Period due, int attempts) {
-        boolean isNewer = last == null || Period.compare(due.name, last.period.name) > 0;
-        if (last == null || last.state == State.DONE) {
-            return isNewer ? due : null;
-        }
-        return isNewer && last.attempt >= attempts ? due : last.period;
-    }
-
-    /** Returns what is left of the {@code delay} after a failure. Clock skew cannot make that longer than the delay. */
-    Duration retryIn(Duration delay, Instant now) {
-        Duration since = Duration.between(began, now).minus(duration.orElse(Duration.ZERO));
-        if (state != State.FAILED || since.compareTo(delay) >= 0) {
-            return Duration.ZERO;
-        }
-        return since.isNegative() ? delay : delay.minus(since);
-    }
-
-    /** Returns the record of a new run. {@code last} may be null. */
-    static JobStatus begin(JobStatus last, Period period, String identity, long token, Instant now) {
+    /** Returns the record of the attempt that {@code entry} has begun. {@code last} may be null. */
+    static JobStatus begin(JobStatus last, Entry entry, String zone) {
         // The servers recognize a record by its first field.
         JsonObject changed = new JsonObject();
         changed.addProperty("recipe", RECIPE);
         if (last != null) {
-            last.fields.entrySet().forEach(field -> changed.add(field.getKey(), field.getValue()));
+            last.fields.asMap().forEach(changed::add);
         }
-        boolean isSame = last != null && Period.compare(last.period.name, period.name) == 0;
-        (isSame ? List.of("seconds", "localPeriod") : List.of("seconds", "localPeriod", "error", "progress"))
-                .forEach(changed::remove);
-        changed.addProperty("period", period.utcName != null ? period.utcName : period.name);
-        if (period.utcName != null) {
-            changed.addProperty("localPeriod", period.name);
+        if (last != null && Names.compare(last.period, entry.name()) != 0) {
+            changed.remove("error");
         }
-        changed.addProperty("state", "running");
-        changed.addProperty("attempt", isSame ? last.attempt + 1 : 1);
-        changed.addProperty("identity", identity);
-        changed.addProperty("token", token);
-        changed.addProperty("began", TIME.format(now));
+        List.of("seconds", "localPeriod", "zone", "progress").forEach(changed::remove);
+        return new JobStatus(new Json(changed).put("period", entry.name()).put("state", "running").put("attempt", entry.attempt)
+                .put("identity", new JsonPrimitive(entry.identity)).put("token", entry.token).put("began", format(entry.beganMs))
+                .put("zone", zone).put("progress", entry.progress).fields());
+    }
+
+    /** Returns the record of this run's end, which {@code entry} already includes. */
+    JobStatus end(Entry entry, JobRecord.Outcome outcome) {
+        JsonObject changed = fields.deepCopy();
+        changed.addProperty("state", outcome.state().name().toLowerCase(Locale.ROOT));
+        changed.addProperty("attempt", entry.attempt);
+        changed.addProperty("seconds", entry.tookMs / 1000.0);
+        if (outcome.state() == State.DONE) {
+            List.of("error", "progress").forEach(changed::remove);
+            changed.add("lastDone", new Json().put("period", period).put("identity", new JsonPrimitive(identity))
+                    .put("at", format(entry.beganMs + entry.tookMs)).fields());
+        } else if (outcome.state() == State.FAILED) {
+            changed.addProperty("error", JobRecord.truncated(outcome.error(), ERROR_CHARACTERS_MAX));
+        }
         return new JobStatus(changed);
     }
 
-    /** Returns the record of this run's end. Only a failed run uses {@code failure}. */
-    JobStatus end(State outcome, String failure, Duration took) {
-        JsonObject changed = fields.deepCopy();
-        changed.addProperty("state", outcome.name().toLowerCase(Locale.ROOT));
-        changed.addProperty("seconds", took.toMillis() / 1000.0);
-        if (outcome == State.DONE) {
-            List.of("error", "progress").forEach(changed::remove);
-            JsonObject done = new JsonObject();
-            done.addProperty("period", period.name);
-            done.addProperty("identity", identity);
-            done.addProperty("at", TIME.format(began.plus(took)));
-            changed.add("lastDone", done);
-        } else if (outcome == State.STOPPED) {
-            changed.addProperty("attempt", attempt - 1);
-        } else {
-            int[] characters = failure.codePoints().limit(ERROR_CHARACTERS_MAX).toArray();
-            changed.addProperty("error", new String(characters, 0, characters.length));
-        }
-        return new JobStatus(changed);
+    private static String format(long unixMs) {
+        return TIME.format(Instant.ofEpochMilli(JobRecord.clampMs(unixMs)));
     }
 
     private Optional<JsonElement> optional(String key) {

@@ -26,6 +26,33 @@ public class LockException extends Exception {
         }
     }
 
+    /** A job's period is not done, and another host's attempt or the pause after lost attempts outlasts the call's limit. */
+    public static final class NotAcquired extends LockException {
+        private static final long serialVersionUID = 1;
+
+        NotAcquired(String message) {
+            super(message, null);
+        }
+    }
+
+    /** A job's record cannot tell whether the period is done, so the work has not run. */
+    public static final class UnknownPeriod extends LockException {
+        private static final long serialVersionUID = 1;
+
+        UnknownPeriod(String message) {
+            super(message, null);
+        }
+    }
+
+    /** This host's clock and the servers' disagree about a job's period, so the work has not run. */
+    public static final class ClockSkew extends LockException {
+        private static final long serialVersionUID = 1;
+
+        ClockSkew(String message) {
+            super(message, null);
+        }
+    }
+
     /** The stop signal ended the work early. */
     public static class Stopped extends LockException {
         private static final long serialVersionUID = 1;

@@ -33,6 +33,8 @@ final class Place {
     long owner;
     /** A create was sent, and its outcome is unknown. */
     boolean isUnsure;
+    /** When the create was sent, by {@link Clock#now}. */
+    long sentAt;
     long token;
     /** The neighbours in the queue, or null. Either may have left since. */
     String predecessor;

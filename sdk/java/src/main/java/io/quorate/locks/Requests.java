@@ -56,6 +56,12 @@ final class Requests {
         return response;
     }
 
+    static CompletableFuture<List<ACL>> acl(ZooKeeper handle, String path) {
+        CompletableFuture<List<ACL>> response = new CompletableFuture<>();
+        handle.getACL(path, null, (code, at, context, acl, stat) -> complete(response, code, at, acl), null);
+        return response;
+    }
+
     static CompletableFuture<List<OpResult>> multi(ZooKeeper handle, Op... operations) {
         CompletableFuture<List<OpResult>> response = new CompletableFuture<>();
         handle.multi(List.of(operations),

@@ -229,7 +229,7 @@ final class Session {
     }
 
     /** Returns a map that evicts its least recently used entry. */
-    private static <V> Map<String, V> cache() {
+    static <V> Map<String, V> cache() {
         return Collections.synchronizedMap(new LinkedHashMap<>(16, 0.75f, true) {
             private static final long serialVersionUID = 1;
 

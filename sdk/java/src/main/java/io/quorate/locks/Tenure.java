@@ -11,7 +11,6 @@ import java.util.HashSet;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BooleanSupplier;
 import java.util.stream.Stream;
 import org.slf4j.Logger;
@@ -27,8 +26,6 @@ final class Tenure implements Lease, Reservable {
 
     /** The innermost lock under which this thread works. */
     private static final ThreadLocal<Tenure> CURRENT = new ThreadLocal<>();
-    /** Nested locks interrupt their thread only once, because a second interrupt would abort its clean-up. */
-    private static final ThreadLocal<AtomicBoolean> IS_TOLD = ThreadLocal.withInitial(AtomicBoolean::new);
 
     volatile String cause;
     volatile String reason;
@@ -42,7 +39,7 @@ final class Tenure implements Lease, Reservable {
     /** Guards the mutable state. Nested tenures share it, because signals travel inwards and checks travel outwards. */
     private final Object guard = enclosing == null ? new Object() : enclosing.guard;
     private final Set<Tenure> nested = new HashSet<>();
-    private final Map<Thread, AtomicBoolean> workers = new HashMap<>();
+    private final Map<Thread, Worker> workers = new HashMap<>();
     private final Map<Object, StopAction> actions = new HashMap<>();
     private final Deadlines deadlines = new Deadlines(Clock.now());
     /** The work, tasks and stop actions that are running. */
@@ -82,6 +79,7 @@ final class Tenure implements Lease, Reservable {
     void refuseIfStopped() throws InterruptedException, LockException {
         synchronized (guard) {
             applyDeadlines();
+            Worker.CURRENT.get().poll(true);
             Tenure lost = firstLost();
             isEnclosingStopped |= enclosing != null && enclosing.firstLost() != null;
             if (Thread.interrupted() || isEnclosingStopped && lost == null) {
@@ -110,8 +108,8 @@ final class Tenure implements Lease, Reservable {
     /** Makes this thread receive the interrupt. */
     private void enlist() {
         synchronized (guard) {
-            IS_TOLD.get().set(isSignalled);
-            workers.put(Thread.currentThread(), IS_TOLD.get());
+            Worker.CURRENT.get().isTold = isSignalled;
+            workers.put(Thread.currentThread(), Worker.CURRENT.get());
             if (isSignalled) {
                 Thread.currentThread().interrupt();
             }
@@ -137,10 +135,42 @@ final class Tenure implements Lease, Reservable {
             if (isSignalled) {
                 Thread.interrupted();
             }
-            IS_TOLD.get().set(outer != null && outer.isSignalled);
+            Worker worker = Worker.CURRENT.get();
+            worker.isTold = outer != null && outer.isSignalled && !worker.isPending();
             if (error != null) {
                 noteFailure(error);
             }
+        }
+    }
+
+    /** Runs a part of a job's work, and throws if an interrupt may have cut it short. See {@link Worker}. */
+    void runAsJob(Work work) throws Exception {
+        Worker worker = Worker.CURRENT.get();
+        Tenure outer = worker.job;
+        boolean wasTold;
+        boolean wasInterrupted;
+        synchronized (guard) {
+            worker.job = this;
+        }
+        try {
+            work.run(this);
+        } finally {
+            synchronized (guard) {
+                wasTold = worker.isTold;
+                wasInterrupted = Thread.currentThread().isInterrupted();
+                worker.job = outer;
+                if (outer == null || !outer.isSignalled) {
+                    worker.settle();
+                }
+            }
+        }
+        if (wasTold) {
+            check();
+        }
+        if (wasInterrupted) {
+            Thread.interrupted();
+            throw new InterruptedException("the work under " + target.path + " has returned after an interrupt, so it may be "
+                    + "unfinished: stop a job with close");
         }
     }
 
@@ -149,7 +179,8 @@ final class Tenure implements Lease, Reservable {
         if (failure == null) {
             failure = classify(error);
             hasSignalledFailure = !isSignalled;
-            stop(isInterrupt(error) ? SHUT_DOWN : FAILED, "the work threw " + error.getClass().getSimpleName());
+            // An inner lock's signal is an interrupt too, but is a failure of this work.
+            stop(isInterrupt(error) && !isStop(error) ? SHUT_DOWN : FAILED, "the work threw " + error.getClass().getSimpleName());
         } else if (isLoss(error) && !isLoss(failure) && !(failure instanceof Error)) {
             error.addSuppressed(failure);
             failure = error;
@@ -158,8 +189,7 @@ final class Tenure implements Lease, Reservable {
 
     /** Reports an exception that the stop signal has caused as a stop. */
     private Throwable classify(Throwable error) {
-        boolean isStop = isInterrupt(error) || causes(error).anyMatch(LockException.Stopped.class::isInstance)
-                || hasRunAction && error instanceof Exception;
+        boolean isStop = isInterrupt(error) || isStop(error) || hasRunAction && error instanceof Exception;
         if (!isSignalled || !isStop || isLoss(error)) {
             return error;
         }
@@ -179,6 +209,10 @@ final class Tenure implements Lease, Reservable {
                 || it.getClass() == InterruptedIOException.class
                 // On a virtual thread, an interrupt closes the socket. Only the message distinguishes that.
                 || it instanceof SocketException && "Closed by interrupt".equals(it.getMessage()));
+    }
+
+    private static boolean isStop(Throwable error) {
+        return causes(error).anyMatch(LockException.Stopped.class::isInstance);
     }
 
     private static boolean isLoss(Throwable error) {
@@ -287,6 +321,7 @@ final class Tenure implements Lease, Reservable {
         synchronized (guard) {
             if (isStopping()) {
                 if (workers.containsKey(Thread.currentThread())) {
+                    Worker.CURRENT.get().settle();
                     Thread.interrupted();
                 }
                 throw stopError(null);
@@ -296,6 +331,10 @@ final class Tenure implements Lease, Reservable {
 
     boolean hasStarted() {
         return hasStarted;
+    }
+
+    boolean isSignalled() {
+        return isSignalled;
     }
 
     /** Returns the work's exception or null, once the work has ended. */
@@ -372,18 +411,28 @@ final class Tenure implements Lease, Reservable {
             reason = newReason;
             cause = newCause;
             isSignalled = true;
-            workers.forEach((worker, isTold) -> {
-                if (!isTold.getAndSet(true)) {
+            boolean isOrderly = !newCause.equals(UNCONFIRMED) && !newCause.equals(FAILED);
+            for (Worker worker : workers.values()) {
+                if (isOrderly && (isEnclosingStopped && worker.job != null || encloses(worker.job))) {
+                    worker.interruptLater();
+                } else {
                     worker.interrupt();
                 }
-            });
-            deadlines.signal(Clock.now());
+            }
+            // Otherwise, the work's grace begins with the interrupt that a deadline causes.
+            if (workers.values().stream().noneMatch(Worker::isPending)) {
+                deadlines.signal(Clock.now());
+            }
             cancelWait.run();
             stopNested(newCause, target.path + ": " + newReason);
             if (parts > 0) {
                 startActions();
             }
         }
+    }
+
+    private boolean encloses(Tenure inner) {
+        return inner != null && (inner == this || encloses(inner.enclosing));
     }
 
     private void stopNested(String outerCause, String outerReason) {
@@ -441,6 +490,7 @@ final class Tenure implements Lease, Reservable {
         long timeoutNs = session.timeoutNs();
         synchronized (guard) {
             applyDeadlines();
+            workers.values().forEach(worker -> worker.poll(deadlines.state() != Deadlines.State.HELD));
             if (!deadlines.isOverrun(Clock.now(), timeoutNs) || parts == 0) {
                 return;
             }
@@ -494,8 +544,15 @@ final class Tenure implements Lease, Reservable {
             return 0;
         }
         // The outer work cannot obey its stop signal while it waits for this release.
-        double until = enclosing != null ? Session.STOP : Session.END;
-        return (long) (Math.max(0, until - session.age(owner)) * session.timeoutNs());
+        long limitNs = timeUntil(enclosing != null ? Session.STOP : Session.END);
+        for (Tenure outer = enclosing; outer != null; outer = outer.enclosing) {
+            limitNs = Math.min(limitNs, outer.timeUntil(Session.STOP));
+        }
+        return limitNs;
+    }
+
+    private long timeUntil(double age) {
+        return (long) (Math.max(0, age - session.age(owner)) * session.timeoutNs());
     }
 
     /** Adopts a loss that only the release has revealed. */
@@ -517,8 +574,14 @@ final class Tenure implements Lease, Reservable {
             error = stopError(error);
         }
         // The interrupt that this work has used up was also that of the enclosing lock.
-        if (isEnclosingStopped && !(error instanceof InterruptedException)) {
-            Thread.currentThread().interrupt();
+        synchronized (guard) {
+            Worker worker = Worker.CURRENT.get();
+            if (isEnclosingStopped && (error != null || !worker.isPending())) {
+                worker.settle();
+                if (!(error instanceof InterruptedException)) {
+                    Thread.currentThread().interrupt();
+                }
+            }
         }
         switch (error) {
             case null -> { }

@@ -1,9 +1,7 @@
 package io.quorate.locks;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
@@ -12,8 +10,6 @@ import com.google.gson.JsonParser;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.time.Duration;
-import java.time.Instant;
 import java.util.List;
 import java.util.Locale;
 import java.util.stream.Collectors;
@@ -40,11 +36,6 @@ class BehaviourTest {
 
     private static <T extends Enum<T>> T constant(Class<T> type, JsonObject object, String key) {
         return Enum.valueOf(type, text(object, key).toUpperCase(Locale.ROOT));
-    }
-
-    private static JobStatus record(JsonObject vector) throws Exception {
-        JsonElement record = vector.get("record");
-        return JobStatus.parse("/job", (record.isJsonNull() ? "" : record.toString()).getBytes(UTF_8));
     }
 
     @Test
@@ -100,61 +91,6 @@ class BehaviourTest {
             }
             assertEquals(trace.get("probes"), probes, text(trace, "name"));
             assertEquals(trace.get("moves"), moves, text(trace, "name"));
-        }
-    }
-
-    /** This library has no offsets. */
-    @Test
-    void periodsAreNamedAfterTheirStart() throws Exception {
-        for (JsonObject vector : each(vectors(), "periods")) {
-            if (number(vector, "offset") == 0) {
-                Instant at = Instant.parse(text(vector, "at"));
-                Period period = Period.at(at, number(vector, "interval"), text(vector, "zone"), "/job");
-                assertEquals(text(vector, "name"), period.name);
-                assertEquals(text(vector, "utcName"), period.utcName);
-                assertEquals(at.plusSeconds(number(vector, "left")), period.end);
-            }
-        }
-        assertThrows(LockException.IncompatiblePath.class, () -> Period.at(Instant.EPOCH, 86_400, "UTC+3", "/job"));
-    }
-
-    @Test
-    void numbersInNamesAreOrderedByValue() throws IOException {
-        JsonArray groups = vectors().getAsJsonArray("order");
-        for (int at = 0; at < groups.size(); at++) {
-            for (int otherAt = 0; otherAt < groups.size(); otherAt++) {
-                for (JsonElement one : groups.get(at).getAsJsonArray()) {
-                    for (JsonElement other : groups.get(otherAt).getAsJsonArray()) {
-                        assertEquals(Integer.compare(at, otherAt),
-                                Integer.signum(Period.compare(one.getAsString(), other.getAsString())), one + " " + other);
-                    }
-                }
-            }
-        }
-    }
-
-    @Test
-    void theRecordDecidesWhatRuns() throws Exception {
-        Instant now = Instant.parse("2026-12-22T00:00:20Z");
-        for (JsonObject vector : each(vectors(), "decisions")) {
-            JobStatus last = record(vector);
-            Period next = JobStatus.next(last, new Period(text(vector, "due"), null, null), 10);
-            assertEquals(vector.get("covered").getAsBoolean(), last != null && last.covers(text(vector, "due")), "" + vector);
-            assertEquals(text(vector, "next"), next == null ? null : next.name, "" + vector);
-            assertEquals(number(vector, "retryIn"), last == null ? 0 : last.retryIn(Duration.ofSeconds(30), now).toMillis());
-        }
-    }
-
-    @Test
-    void anAttemptRewritesTheRecord() throws Exception {
-        Instant now = Instant.parse("2026-12-22T03:00:00Z");
-        for (JsonObject vector : each(vectors(), "attempts")) {
-            JobStatus last = record(vector);
-            Period period = Period.at(now, 86_400, last == null ? null : last.zone(), "/job");
-            JobStatus begun = JobStatus.begin(last, period, "b", 8, now);
-            JobStatus ended = begun.end(constant(JobStatus.State.class, vector, "outcome"), "no route", Duration.ofMillis(2250));
-            assertEquals(vector.get("begun"), JsonParser.parseString(begun.toString()), text(vector, "name"));
-            assertEquals(vector.get("ended"), JsonParser.parseString(ended.toString()), text(vector, "name"));
         }
     }
 }

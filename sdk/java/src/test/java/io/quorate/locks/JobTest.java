@@ -1,6 +1,8 @@
 package io.quorate.locks;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.time.ZoneOffset.UTC;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -12,25 +14,44 @@ import io.quorate.locks.JobStatus.State;
 import io.quorate.locks.testing.QuorateExtension;
 import java.io.IOException;
 import java.time.Duration;
+import java.time.Instant;
+import java.time.LocalDate;
+import java.time.YearMonth;
+import java.time.ZoneId;
+import java.time.ZoneOffset;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.locks.LockSupport;
 import org.apache.curator.framework.CuratorFramework;
-import org.apache.zookeeper.CreateMode;
-import org.apache.zookeeper.Op;
 import org.apache.zookeeper.ZooDefs;
+import org.apache.zookeeper.data.ACL;
 import org.junit.jupiter.api.Test;
 
 /** Periodic jobs on a server. */
 class JobTest extends ServerTestBase {
+    /** No test is likely to span the end of such a period. */
+    private static final Duration LONG = Duration.ofDays(1000);
+
     private PeriodicJob job() {
         return new PeriodicJob(client, "/jobs/a");
     }
 
     private JobStatus status() throws Exception {
         return job().status().orElseThrow();
+    }
+
+    /** Writes the record of a host of release 0.6. */
+    private void writeOldRun(String period, String state, String more) throws Exception {
+        client.create().orSetData().creatingParentsIfNeeded().forPath("/jobs/a", ("{'recipe':'periodic-job','period':'" + period
+                + "','state':'" + state + "','attempt':1,'identity':'old','token':7,'began':'2020-01-01T00:00:00.000Z'" + more
+                + "}").replace('\'', '"').getBytes(UTF_8));
+    }
+
+    /** Returns the name of a period of {@link #LONG}, counted from the current one. */
+    private static String period(int distance) {
+        return LocalDate.ofEpochDay((LocalDate.now(UTC).toEpochDay() / LONG.toDays() + distance) * LONG.toDays()).toString();
     }
 
     @Test
@@ -52,60 +73,139 @@ class JobTest extends ServerTestBase {
         CompletableFuture<Boolean> second = spawn(() -> job().runOnce("W9", retry));
         assertTrue(job().runOnce("W9", retry) != second.join());
         assertInstanceOf(IOException.class, failureOf(first));
-        assertFalse(job().runOnce("W8", run -> fail()));
+        assertFalse(job().runOnce("W09", run -> fail()));
+        assertTrue(job().runOnce("W8", JobRun::check));
         assertEquals(Optional.of("W9"), status().lastDone());
     }
 
     @Test
-    void anIntervalSkipsTheNextPeriodAndRefusesALaterOne() throws Exception {
-        Duration century = Duration.ofDays(36500);
-        client.create().creatingParentsIfNeeded().forPath("/jobs/a", ("{'recipe':'periodic-job','period':'2069-12-07','state':"
-                + "'done','attempt':1,'identity':'a','token':7,'began':'2069-12-07T00:00:00.000Z','zone':'UTC0'}")
-                .replace('\'', '"').getBytes(UTF_8));
-        assertFalse(job().runOnce(century, run -> fail()));
-        assertTrue(job().runOnce("2069-12-08", JobRun::check));
-        Exception error = assertThrows(LockException.IncompatiblePath.class, () -> job().runOnce(century, run -> fail()));
-        assertTrue(error.getMessage().contains("interval has changed"), error.getMessage());
+    void aDonePeriodNeedsOnlyTheHistory() throws Exception {
+        assertTrue(job().runOnce(LONG, JobRun::check));
+        occupy("/jobs/a/lock");
+        client.setACL().withACL(List.of(new ACL(ZooDefs.Perms.ADMIN, ZooDefs.Ids.ANYONE_ID_UNSAFE))).forPath("/jobs/a");
+        assertFalse(job().runOnce(LONG, run -> fail()));
+    }
+
+    @Test
+    void aMissedPeriodRunsByNameAndOneBeforeAnOldHostsRunIsUnknown() throws Exception {
+        writeOldRun(period(-3), "done", "");
+        assertTrue(job().runOnce(LONG, run -> assertEquals(period(0), run.period())));
+        assertTrue(job().runOnce(period(-2), JobRun::check));
+        assertEquals(period(0), status().period());
+        assertFalse(job().runOnce(period(-2), run -> fail()));
+        assertFalse(job().runOnce(period(-3), run -> fail()));
+        assertThrows(LockException.UnknownPeriod.class, () -> job().runOnce(period(-4), run -> fail()));
+    }
+
+    @Test
+    void catchingUpRunsOldestFirstAndContinuesAfterAFailure() throws Exception {
+        writeOldRun(period(-3), "done", "");
+        PeriodicJob job = job().withCatchUp();
+        List<String> runs = new ArrayList<>();
+        JobWork work = run -> {
+            runs.add(run.period());
+            if (runs.size() == 1) {
+                throw new IOException("no route \ud800");
+            }
+        };
+        assertThrows(IOException.class, () -> job.runOnce(LONG, work));
+        assertTrue(job.runOnce(LONG, work));
+        assertFalse(job.runOnce(LONG, work));
+        assertEquals(List.of(period(-2), period(-1), period(0), period(-2)), runs);
+    }
+
+    @Test
+    void closingEndsTheCatchingUpAfterTheCurrentPeriod() throws Exception {
+        writeOldRun(period(-2), "done", "");
+        PeriodicJob original = job();
+        assertThrows(LockException.Stopped.class, () -> original.withCatchUp().runOnce(LONG, run -> original.close()));
+        assertEquals(Optional.of(period(-1)), status().lastDone());
+        PeriodicJob next = job().withCatchUp();
+        assertTrue(next.runOnce(LONG, run -> next.close()));
+    }
+
+    @Test
+    void theSecondLostAttemptBeginsAPause() throws Exception {
+        for (int lost = 0; lost < 2; lost++) {
+            assertThrows(LockException.Lost.class, () -> job().runOnce(LONG, run -> {
+                deleteHolder("/jobs/a/lock");
+                Thread.sleep(Long.MAX_VALUE);
+            }));
+        }
+        PeriodicJob job = job();
+        CompletableFuture<Boolean> waiter = spawn(() -> job.runOnce(period(0), run -> fail()));
+        await(() -> new String(client.getData().forPath("/jobs/a/periods"), UTF_8).contains("\"lost\":2"));
+        awaitContenders("/jobs/a/lock", 0);
+        job.close();
+        assertInstanceOf(LockException.Stopped.class, failureOf(waiter));
     }
 
     @Test
     void anIntervalLimitsTheWaitForAnotherHost() throws Exception {
         job().runOnce("1", JobRun::check);
         occupy("/jobs/a/lock");
-        assertFalse(job().runOnce(Duration.ofSeconds(1), run -> fail()));
+        assertThrows(LockException.NotAcquired.class, () -> job().runOnce(Duration.ofSeconds(1), run -> fail()));
     }
 
     @Test
-    void aStoppedOrLostRunIsNotDone() throws Exception {
-        assertThrows(LockException.Stopped.class, () -> job().runOnce("1", run -> {
-            revoke("/jobs/a/lock");
-            await(run::isStopping);
-        }));
-        assertEquals(List.of(State.STOPPED, 0), List.of(status().state(), status().attempt()));
-        assertThrows(LockException.Lost.class, () -> job().runOnce("1", run -> deleteHolder("/jobs/a/lock")));
-        assertEquals(List.of(State.RUNNING, 1), List.of(status().state(), status().attempt()));
-    }
-
-    @Test
-    void workOrATaskThatReturnsAfterItsInterruptIsRetried() throws Exception {
-        Work polling = held -> {
-            revoke("/jobs/a/lock");
-            while (!Thread.currentThread().isInterrupted()) {
-                LockSupport.park();
-            }
-        };
-        for (JobWork work : List.<JobWork>of(polling::run, run -> run.fork(polling))) {
-            assertThrows(LockException.Stopped.class, () -> job().runOnce("1", work));
-            assertEquals(State.STOPPED, status().state());
+    void aSchedulerThatCallsOftenDoesNotWaitForAnotherHost() throws Exception {
+        for (int call = 0; call < 2; call++) {
+            job().runOnce(LONG, JobRun::check);
+            Thread.sleep(60);
         }
-        assertTrue(job().runOnce("1", JobRun::check));
+        client.delete().deletingChildrenIfNeeded().forPath("/jobs/a");
+        String other = occupy("/jobs/a/lock");
+        assertFalse(job().runOnce(LONG, run -> fail()));
+        client.delete().forPath(other);
+        assertTrue(job().runOnce(LONG, JobRun::check));
+    }
+
+    @Test
+    void aJobKeepsItsZoneAndAHostWithoutItUsesTheTable() throws Exception {
+        ZoneId zone = ZoneId.of("Pacific/Kiritimati");
+        java.time.Period month = java.time.Period.ofMonths(1);
+        assertTrue(job().withZone(zone).runOnce(month, run -> assertEquals(YearMonth.now(zone).toString(), run.period())));
+        assertEquals(zone.getId(), status().zone());
+        String history = new String(client.getData().forPath("/jobs/a/periods"), UTF_8);
+        client.setData().forPath("/jobs/a/periods", history.replace("Pacific/", "Unknown/").getBytes(UTF_8));
+        assertFalse(job().runOnce(month, run -> fail()));
+        assertTrue(job().runOnce(Duration.ofDays(1), run -> assertEquals(LocalDate.now(zone).toString(), run.period())));
+    }
+
+    @Test
+    void anOldJobInAnUnknownZoneIsRefused() throws Exception {
+        writeOldRun("2020-01-01", "done", ",'zone':'EET-2EEST,M3.5.0/3,M10.5.0/4'");
+        assertThrows(LockException.IncompatiblePath.class, () -> job().runOnce(LONG, run -> fail()));
+        assertTrue(job().withZone(ZoneOffset.ofHours(2)).runOnce(LONG, JobRun::check));
+    }
+
+    @Test
+    void aChangedOffsetRepeatsNothingAndAShorterIntervalAppliesImmediately() throws Exception {
+        assertTrue(job().runOnce(LONG, JobRun::check));
+        assertFalse(job().withOffset(Duration.ofSeconds(1)).runOnce(LONG, run -> fail()));
+        assertTrue(job().withOffset(Duration.ofMinutes(5)).runOnce(Duration.ofHours(1),
+                run -> assertEquals(300, Instant.parse(run.period()).getEpochSecond() % 3600)));
+    }
+
+    @Test
+    void aPeriodInTheServersFutureIsRefusedAndLeavesNoTrace() throws Exception {
+        assertTrue(job().runOnce(LONG, JobRun::check));
+        byte[] before = client.getData().forPath("/jobs/a/periods");
+        assertThrows(LockException.ClockSkew.class, () -> job().runOnce(period(2), run -> fail()));
+        assertArrayEquals(before, client.getData().forPath("/jobs/a/periods"));
+    }
+
+    @Test
+    void theHistoryGetsTheAclOfItsJob() throws Exception {
+        List<ACL> acl = List.of(new ACL(ZooDefs.Perms.ALL & ~ZooDefs.Perms.DELETE, ZooDefs.Ids.ANYONE_ID_UNSAFE));
+        client.create().withACL(acl).forPath("/job", new byte[0]);
+        assertTrue(new PeriodicJob(client, "/job").runOnce("1", JobRun::check));
+        assertEquals(acl, client.getACL().forPath("/job/periods"));
     }
 
     @Test
     void theLoopFinishesACrashedPeriodFirstAndKeepsUnknownFields() throws Exception {
-        client.create().creatingParentsIfNeeded().forPath("/jobs/a", ("{'recipe':'periodic-job','period':'2020-01-01','state':"
-                + "'running','attempt':1,'identity':'a','token':7,'began':'2020-01-01T00:00:00.000Z','later':9007199254740993}")
-                .replace('\'', '"').getBytes(UTF_8));
+        writeOldRun("2020-01-01", "running", ",'later':9007199254740993");
         List<String> runs = new CopyOnWriteArrayList<>();
         PeriodicJob job = job();
         CompletableFuture<Object> loop = spawn(() -> {
@@ -141,11 +241,18 @@ class JobTest extends ServerTestBase {
     void foreignDataAndInvalidPeriodsAreRefused() throws Exception {
         lock.run(Lease::check);
         client.create().forPath("/other", "{}".getBytes(UTF_8));
-        for (String path : List.of("/lock", "/other")) {
+        client.create().creatingParentsIfNeeded().forPath("/later/periods", "{\"version\":2}".getBytes(UTF_8));
+        occupy("/plain");
+        for (String path : List.of("/lock", "/other", "/later", "/plain")) {
             assertThrows(LockException.IncompatiblePath.class, () -> new PeriodicJob(client, path).runOnce("1", run -> fail()));
         }
         assertThrows(IllegalArgumentException.class, () -> job().runOnce("", run -> fail()));
         assertThrows(IllegalArgumentException.class, () -> job().runOnce(Duration.ofMillis(1500), run -> fail()));
+        assertThrows(IllegalArgumentException.class, () -> job().runOnce("a".repeat(257), run -> fail()));
+        assertThrows(IllegalArgumentException.class, () -> job().runOnce(java.time.Period.of(0, 1, 1), run -> fail()));
+        assertThrows(IllegalArgumentException.class, () -> job().withOffset(LONG).runOnce(LONG, run -> fail()));
+        assertThrows(IllegalArgumentException.class, () -> job().withZone(UTC).runOnce(Duration.ofHours(1), run -> fail()));
+        assertEquals(1, client.getChildren().forPath("/plain").size());
     }
 
     @Test
@@ -159,22 +266,36 @@ class JobTest extends ServerTestBase {
     }
 
     @Test
-    void workThatFinishesBeforeItsStopSignalIsRecordedAfterItsLeaseIfItsZnodeSurvives() throws Exception {
+    void aNewSessionRecordsWorkThatFinishedDuringAnOutage() throws Exception {
         QuorateExtension.Link link = quorate.link();
         CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(4000));
-        PeriodicJob job = new PeriodicJob(own, "/jobs/a", Options.DEFAULT.withExitOnOverrun(false));
-        assertThrows(LockException.Unavailable.class, () -> job.runOnce(Duration.ofSeconds(1), run -> spawn(() -> {
+        CompletableFuture<Long> owner = new CompletableFuture<>();
+        CompletableFuture<Boolean> call = spawn(() -> new PeriodicJob(own, "/jobs/a").runOnce("1", run -> {
             link.cut();
-            // A persistent znode stands for a session that the servers keep through their own outage.
-            String holder = firstContender("/jobs/a/lock");
-            client.getZookeeperClient().getZooKeeper().multi(List.of(Op.delete(holder, -1),
-                    Op.create(holder, new byte[0], ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT)));
-            return null;
-        }).join()));
-        await(() -> client.getChildren().forPath("/jobs/a/lock").size() == 1);
+            owner.complete(own.getZookeeperClient().getZooKeeper().getSessionId());
+        }));
+        quorate.expire(owner.join());
         link.heal();
-        awaitContenders("/jobs/a/lock", 0);
+        assertTrue(call.join());
         assertEquals(State.DONE, status().state());
+    }
+
+    @Test
+    void aResultIsRejectedOnceAnotherAttemptHasBegun() throws Exception {
+        QuorateExtension.Link link = quorate.link();
+        CuratorFramework own = start(builder(link.connect()));
+        CompletableFuture<Void> finished = new CompletableFuture<>();
+        CompletableFuture<Boolean> call = spawn(() -> new PeriodicJob(own, "/jobs/a").runOnce("1", run -> {
+            link.cut();
+            finished.complete(null);
+        }));
+        finished.join();
+        quorate.expire(own.getZookeeperClient().getZooKeeper().getSessionId());
+        assertTrue(job().runOnce("1", run -> {
+            link.heal();
+            assertInstanceOf(LockException.Lost.class, failureOf(call));
+            assertEquals(State.RUNNING, status().state());
+        }));
     }
 
     @Test

@@ -1,0 +1,183 @@
+package io.quorate.locks;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.quorate.locks.JobStatus.State;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.ByteBuffer;
+import java.nio.channels.SocketChannel;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.locks.LockSupport;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+
+/** Whether work that meets the stop signal completes its period. */
+class JobStopTest extends ServerTestBase {
+    private ServerSocket provider;
+    private PeriodicJob job;
+
+    @BeforeEach
+    void createJob() throws IOException {
+        provider = new ServerSocket(0, 8, InetAddress.getLoopbackAddress());
+        job = new PeriodicJob(client, "/job");
+    }
+
+    @AfterEach
+    void closeProvider() throws IOException {
+        provider.close();
+    }
+
+    /** A call that ignores interrupts, like JDBC. */
+    private void charge() throws IOException {
+        try (Socket socket = new Socket(provider.getInetAddress(), provider.getLocalPort())) {
+            assertEquals(-1, socket.getInputStream().read());
+        }
+    }
+
+    /** Closes {@code closed} while the work waits for the provider, which then responds to that many calls. */
+    private <T> CompletableFuture<T> closeDuring(AutoCloseable closed, int calls, Callable<T> call) throws Exception {
+        CompletableFuture<T> result = spawn(call);
+        Socket first = provider.accept();
+        CompletableFuture<Object> closing = spawn(() -> {
+            closed.close();
+            return null;
+        });
+        // The monitor gets several chances to interrupt the work.
+        Thread.sleep(400);
+        first.close();
+        for (int more = 1; more < calls; more++) {
+            provider.accept().close();
+        }
+        closing.join();
+        return result;
+    }
+
+    private void assertRun(State state, int attempt) throws Exception {
+        JobStatus status = new PeriodicJob(client, "/job").status().orElseThrow();
+        assertEquals(List.of(state, attempt), List.of(status.state(), status.attempt()));
+    }
+
+    @Test
+    void blockingCallsThatFinishDuringAShutdownCompleteThePeriod() throws Exception {
+        assertTrue(closeDuring(job, 3, () -> job.runOnce("1", run -> {
+            for (int call = 0; call < 3; call++) {
+                charge();
+            }
+        })).join());
+        assertRun(State.DONE, 1);
+    }
+
+    @Test
+    void aForkedTaskAndAnInnerLockFinishToo() throws Exception {
+        assertTrue(closeDuring(job, 1, () -> job.runOnce("1", run -> run.fork(task -> lock.run(held -> charge())))).join());
+        assertRun(State.DONE, 1);
+    }
+
+    @Test
+    void theEndOfAnEnclosingTermLetsTheWorkFinishAndThenInterruptsTheTerm() throws Exception {
+        Election election = new Election(client, "/leader");
+        closeDuring(election, 1, () -> {
+            election.run(term -> job.run(Duration.ofDays(1000), run -> charge()));
+            return null;
+        }).join();
+        assertRun(State.DONE, 1);
+    }
+
+    @Test
+    void workThatCatchesItsInterruptAfterABlockingCallIsUnfinished() throws Exception {
+        assertInstanceOf(LockException.Stopped.class, failureOf(closeDuring(job, 1, () -> job.runOnce("1", run -> {
+            charge();
+            try {
+                Thread.sleep(Long.MAX_VALUE);
+            } catch (InterruptedException error) {
+                Thread.currentThread().interrupt();
+            }
+        }))));
+        assertRun(State.STOPPED, 0);
+    }
+
+    @Test
+    void aNewInnerLockIsRefusedAfterTheSignalAndLeavesTheWorkUnfinished() throws Exception {
+        assertInstanceOf(LockException.Stopped.class, failureOf(closeDuring(job, 1, () -> job.runOnce("1", run -> {
+            lock.run(held -> charge());
+            assertThrows(InterruptedException.class, () -> lock.run(held -> charge()));
+        }))));
+        assertRun(State.STOPPED, 0);
+    }
+
+    @Test
+    void workThatObeysTheSignalInAnyWayIsUnfinishedAndCostsNoAttempt() throws Exception {
+        List<Work> ways = List.of(held -> sleepUntilInterrupted(), held -> await(held::isStopping), held -> {
+            while (!Thread.currentThread().isInterrupted()) {
+                LockSupport.park();
+            }
+        }, held -> {
+            while (!Thread.currentThread().isInterrupted()) {
+                Thread.onSpinWait();
+            }
+        }, held -> {
+            try (SocketChannel channel = SocketChannel.open(provider.getLocalSocketAddress())) {
+                channel.read(ByteBuffer.allocate(1));
+            }
+        }, held -> held.fork(task -> sleepUntilInterrupted()));
+        for (Work way : ways) {
+            assertThrows(LockException.Stopped.class, () -> job.runOnce("1", run -> {
+                revoke("/job/lock");
+                way.run(run);
+            }));
+            assertRun(State.STOPPED, 0);
+        }
+        assertTrue(job.runOnce("1", JobRun::check));
+    }
+
+    @Test
+    void workThatReturnsAfterTheProgramsOwnInterruptIsUnfinished() throws Exception {
+        assertThrows(InterruptedException.class, () -> job.runOnce("1", run -> Thread.currentThread().interrupt()));
+        assertFalse(Thread.interrupted());
+        assertRun(State.STOPPED, 0);
+    }
+
+    @Test
+    void aLossDeliversTheInterruptThatAShutdownHasHeldBack() throws Exception {
+        assertThrows(LockException.Lost.class, () -> job.runOnce("1", run -> {
+            Thread worker = Thread.currentThread();
+            spawn(() -> {
+                Socket call = provider.accept();
+                revoke("/job/lock");
+                Thread.sleep(300);
+                boolean wasInterrupted = worker.isInterrupted();
+                deleteHolder("/job/lock");
+                await(() -> !wasInterrupted && worker.isInterrupted());
+                call.close();
+                return null;
+            });
+            charge();
+        }));
+        assertRun(State.RUNNING, 1);
+    }
+
+    @Test
+    void theStopOfAnInnerLockIsAFailureThatTheLoopRetries() throws Exception {
+        job.run(Duration.ofDays(1000), Duration.ZERO, run -> {
+            if (run.attempt() == 1) {
+                lock.run(held -> {
+                    revoke("/lock");
+                    Thread.sleep(Long.MAX_VALUE);
+                });
+            }
+            job.close();
+        });
+        assertRun(State.DONE, 2);
+    }
+}
