@@ -21,6 +21,8 @@ type jobHolder struct {
 	createdMs int64
 	// period is set once the attempt may be in the record.
 	period string
+	// notices are those of a commit whose response was lost. The next decision does not repeat them.
+	notices []rules.Notice
 }
 
 func (h *jobHolder) runner() *rules.Runner {
@@ -50,7 +52,13 @@ func (h *jobHolder) begin() (v rules.Verdict, err error) {
 		}
 		v = store.decide(h.request, h.runner())
 		h.period = cmp.Or(v.Decision.Period, h.period)
-		if err := store.commit(&zk.CheckVersionRequest{Path: h.grant.node, Version: -1}); !isConflict(err) {
+		if len(v.Notices) == 0 {
+			v.Notices = h.notices
+		}
+		if err = store.commit(&zk.CheckVersionRequest{Path: h.grant.node, Version: -1}); isTransient(err) {
+			h.notices = v.Notices
+		}
+		if !isConflict(err) {
 			return v, err
 		}
 	}

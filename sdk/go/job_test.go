@@ -228,6 +228,52 @@ func TestANewSessionRecordsFinishedWorkUnlessAnotherAttemptHasBegun(t *testing.T
 	checkStatus(t, job, JobFailed, 2)
 }
 
+// connectLosing loses the response to the first request that contains the armed text, after calling onLoss.
+func connectLosing(t *testing.T, onLoss func()) (_ *zk.Conn, arm func(text string)) {
+	var armed atomic.Pointer[string]
+	var isSent atomic.Bool
+	return connectHooked(t, hookedSocket{
+		onWrite: func(data []byte) {
+			if text := armed.Load(); text != nil && strings.Contains(string(data), *text) {
+				armed.Store(nil)
+				isSent.Store(true)
+			}
+		},
+		onRead: func([]byte) error {
+			if !isSent.Swap(false) {
+				return nil
+			}
+			onLoss()
+			return io.EOF
+		},
+	}), func(text string) { armed.Store(&text) }
+}
+
+func TestALostResponseRepeatsNoAttemptAndHidesNoMissedPeriod(t *testing.T) {
+	conn, arm := connectLosing(t, func() {})
+	days, host := recent(conn, 3)
+	lines, logger := captureLog()
+	var ran ledger
+	arm(`"state":"done"`)
+	check(t, errorOf(host(0).RunOnce(background, day, ran.work())), nil)
+	arm(`"state":"running"`)
+	check(t, errorOf(host(2, logger).RunOnce(background, day, ran.work())), nil)
+	ran.expect(t, days[0], days[2])
+	checkStatus(t, host(2), JobDone, 1)
+	checkMessage(t, errors.New(<-lines), days[1])
+}
+
+func TestAShutdownBeforeTheWorkStartsCostsNoAttempt(t *testing.T) {
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	conn, arm := connectLosing(t, cancel)
+	job := NewPeriodicJob(conn, "/job")
+	arm(`"state":"running"`)
+	check(t, errorOf(job.RunOnce(ctx, century, nil)), context.Canceled)
+	check(t, errorOf(job.RunOnce(background, century, succeed)), nil)
+	checkStatus(t, job, JobDone, 1)
+}
+
 func TestAJobReportsAnOutageAfterItsInterval(t *testing.T) {
 	t.Parallel()
 	link := quoratetest.Config{Servers: 1}.Start(t).Link()
