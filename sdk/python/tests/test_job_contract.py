@@ -20,6 +20,7 @@ from quorate_locks import (
     Months,
     PeriodicJob,
     Stopped,
+    Unavailable,
     UnknownPeriod,
     _plan,
 )
@@ -250,6 +251,20 @@ def test_a_run_outlasts_the_first_session_but_an_inner_lock_does_not(ensemble, d
         run.check()
 
     assert PeriodicJob(runner, path).run_once("1", work)
+
+
+def test_the_wait_for_a_result_ends_before_a_shorter_lease_around_it(ensemble, client, dial, path):
+    link = ensemble.link()
+    job, outer = (
+        PeriodicJob(dial(link.connect), path),
+        Lock(dial(link.connect, timeout=4), f"{path}-outer", exit_on_overrun=False),
+    )
+    with contextlib.suppress(LockLost), outer.hold() as lease:
+        with pytest.raises(Unavailable):
+            job.run_once("1", lambda _: link.cut())
+        link.heal()
+    assert not lease._tenure.is_overdue
+    wait_until(lambda: entries(client, path)["1"]["state"] == "done")
 
 
 def test_lost_attempts_pause_and_stopped_ones_cost_nothing(client, path, ledger, spawn):

@@ -232,8 +232,8 @@ class Tenure:
                 else:
                     self.cause, self.reason = SHUT_DOWN, f"the work was ended by {type(error).__name__}"
             self.has_ended, self.frame, self.task, self.on_stop = True, None, None, None
-            # The outer work cannot obey its stop signal while it waits for this release.
-            until = END if all(it.has_ended for it in self.enclosing + self.inherited) else STOP
+            # The outer work cannot obey its stop signal while it waits for this release. Its session may be shorter.
+            outers = [it for it in self.enclosing + self.inherited if not it.has_ended]
             self.enclosing, self.followed, self.inherited = [], [], []
         self.stopping.set()
         self.runtime.loop.post(self.wake.set)
@@ -243,7 +243,10 @@ class Tenure:
             return max(0.0, _PROMPT_S - self.runtime.silence_s)
         if not self.has_begun:
             return max(0.0, SILENT_S - self.runtime.silence_s)
-        return max(0.0, until - self.session.age(self.owner)) * self.session.timeout_s
+        return min(it._time_until(STOP if outers else END) for it in (self, *outers))
+
+    def _time_until(self, age: float) -> float:
+        return max(0.0, age - self.session.age(self.owner)) * self.session.timeout_s
 
     def _share_sighting(self, error: BaseException | None) -> None:
         """Nested work can learn of a shared signal from any of its leases, or from the inner block's exception."""
