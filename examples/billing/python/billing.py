@@ -1,4 +1,4 @@
-"""A billing service: the leader charges all due orders once per period, and any instance charges one on request."""
+"""A billing service: one instance charges each period's orders, and any instance charges one on request."""
 
 import asyncio
 import logging
@@ -9,10 +9,11 @@ from contextlib import asynccontextmanager
 import psycopg
 from fastapi import FastAPI, HTTPException, Response
 from psycopg_pool import AsyncConnectionPool
-from quorate_locks import Election, JobRun, Lease, Lock, NotAcquired, PeriodicJob, Stopped, Unavailable, connect
+from quorate_locks import JobRun, Lease, Lock, NotAcquired, PeriodicJob, Stopped, Unavailable, connect
 
 # kazoo's own Lock fails if an idle lock is deleted.
 DELETE_IDLE = os.environ.get("SHARE_WITH_KAZOO") != "1"
+INTERVAL_S = int(os.environ.get("BILLING_INTERVAL_SECONDS", "86400"))
 
 log = logging.getLogger("billing")
 database = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, kwargs={"autocommit": True})
@@ -34,26 +35,24 @@ async def pay(order: int) -> bool:
     return bool(is_unpaid)
 
 
-async def lead(term: Lease) -> None:
-    async def bill(run: JobRun) -> None:
-        for order in await query(term, "SELECT due_orders(%s, %s)", term.token, run.period):
-            await pay(order)
-
-    await PeriodicJob(app.state.client, "/billing/job", retry_after=1).run_async(1, bill)
+async def bill(run: JobRun) -> None:
+    """Charges the orders of the run's period, which is an earlier one when the job catches up."""
+    for order in await query(run, "SELECT due_orders(%s, %s)", run.token, run.period):
+        await pay(order)
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     # This runs in each worker, after gunicorn has forked.
     client = app.state.client = connect()
-    election = app.state.election = Election(client, "/billing/leader")
+    job = PeriodicJob(client, "/billing/job", catch_up=True, retry_after=1)
     try:
         async with database, asyncio.TaskGroup() as tasks:
-            tasks.create_task(election.run_async(lead))
+            app.state.billing = tasks.create_task(job.run_async(INTERVAL_S, bill))
             yield
-            election.shutdown()
+            job.shutdown()
     finally:
-        client.stop()  # only after the requests and the leader's work have ended
+        client.stop()  # only after the requests and the job's work have ended
 
 
 app = FastAPI(lifespan=lifespan)
@@ -68,12 +67,6 @@ async def post_payment(order: int) -> dict[str, bool]:
         raise HTTPException(503, "the payment is not confirmed: try again") from error
 
 
-@app.get("/leader")
-async def get_leader() -> Response:
-    leader = await app.state.election.leader_async()
-    return Response(leader.identity) if leader else Response(status_code=404)
-
-
 @app.get("/livez")
 async def get_liveness() -> Response:
-    return Response(status_code=200 if app.state.election.is_live else 503)
+    return Response(status_code=503 if app.state.billing.done() else 200)
