@@ -151,7 +151,7 @@ func (r *Record) historyFor(call Call, runner *Runner, zones Zones) *History {
 		if runner != nil {
 			h.SinceMs = runner.ServersMs
 		}
-		if call.Every.Offset != 0 {
+		if every := call.Every; every.Offset != 0 || every.exists() && !every.Zoned && every.Seconds%Day == 0 {
 			h.Zone = "UTC"
 		} else if call.Zone == "" {
 			h.Zone, h.Offsets = zones.Own()

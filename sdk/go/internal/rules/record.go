@@ -121,7 +121,9 @@ func (r *Record) begin(p period, zone Offsets, runner *Runner, nowMs int64) *ent
 			return e
 		}
 		if latest.LastDone = previous.LastDone; order == 0 {
-			latest.Error = previous.Error
+			if latest.Error = previous.Error; latest.Progress == nil {
+				latest.Progress = previous.Progress
+			}
 		}
 	}
 	r.History.see(latest, r.Version+1)
