@@ -11,7 +11,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError, NoAuthError
 from kazoo.security import make_acl, make_digest_acl
-from quorate_locks import InvalidSettings, Lock, Unavailable
+from quorate_locks import InvalidSettings, Lock, PeriodicJob, Unavailable
 from quorate_locks._runtime import Runtime
 from quorate_locks.testing import find_binary
 from support import LIMIT_S, logged, take, wait_until
@@ -165,6 +165,12 @@ def test_logins_come_from_the_variable_or_its_file(dial, secured, path, tmp_path
         digest.get(path)
     with pytest.raises(InvalidSettings, match="login was rejected"):
         dial(secured.plain, {"auth": "sasl:worker:wrong"})
+
+
+def test_the_jobs_session_has_the_same_tls_and_login(dial, secured, path):
+    client = dial(secured.tls, {**secured.files, "auth": "sasl:worker:secret"}, timeout=None)
+    client.create(path, acl=[make_acl("sasl", "worker", all=True)])
+    assert PeriodicJob(client, path).run_once("1", lambda _: None)
 
 
 def test_leaving_a_server_during_sasl_keeps_the_client(dial, secured, path, caplog):

@@ -223,7 +223,9 @@ def test_only_long_periods_use_a_second_session_that_closes_with_the_client(ense
     assert owner(runner, 1) == runner.client_id[0] != owner(runner, 600) == owner(runner, "a")
     assert owner(explicit, "b") == explicit.client_id[0]
     second = job_client(runner)
-    assert Runtime.of(second, path).session.timeout_s == 40
+    # An outage of 20 s must end before the stop signal, so its heartbeats are as frequent as the first session's.
+    session = Runtime.of(second, path).session
+    assert (session.timeout_s, session.pace_s) == (40, 10)
     ensemble.expire(expired := second.client_id[0])
     assert owner(runner, "c") not in (expired, runner.client_id[0])
     runner.stop()

@@ -24,7 +24,7 @@ _NAME_CHARS_MAX = 256
 # Shorter periods keep the ordinary lease.
 _LONG_S = 60
 _NOTICES = {
-    "missed": "%s: no host has run %s: use run_once with the name, or catch_up=True",
+    "missed": "%s: no host has run %s in time; a period runs late by its name, or with catch_up=True",
     "abandoned": "%s: leaving %s unfinished, because a later period is due",
     "postponed": "%s: leaving %s to a later call, because the pause after the last attempt has not ended",
     "forgotten": "%s: the record no longer holds the outcome of %s, which may be unfinished",

@@ -7,7 +7,7 @@ from .history import VERSION, Entry, History, Notice
 from .name import order
 from .record import Record, Runner
 from .schedule import Period, Schedule, Span
-from .zone import UTC_NAMES, Offsets, Zones, look_up
+from .zone import DAY, UTC_NAMES, Offsets, Zones, look_up
 
 # A period may begin this long before the servers' time reaches it.
 _SKEW_MS = 5 * 60 * 1000
@@ -128,7 +128,7 @@ def _history_for(record: Record, call: Call, runner: Runner | None, zones: Zones
         history = History(VERSION, record.latest.zone or "")
     else:
         history = History(VERSION, since_ms=runner.servers_ms if runner else 0)
-        if call.every and call.every.offset:
+        if (it := call.every) and (it.offset or (not it.zoned and it.seconds % DAY == 0)):
             history.zone = UTC_NAMES[0]
         elif call.zone is None:
             history.zone, history.offsets = zones.own()

@@ -57,7 +57,9 @@ class Record:
         self.latest = latest = Latest(entry.period, "running", entry.attempt, entry.identity, entry.token, utc(now_ms))
         latest.zone, latest.progress = history.zone or None, entry.progress
         if last:
-            latest.error, latest.last_done = last.error if is_retry else None, last.last_done
+            latest.last_done = last.last_done
+        if last and is_retry:
+            latest.error, latest.progress = last.error, last.progress if entry.progress is None else entry.progress
         _see(history, latest, self.version + 1)
         return entry
 
