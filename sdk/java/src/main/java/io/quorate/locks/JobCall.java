@@ -102,7 +102,7 @@ final class JobCall {
             case Decision.NeedsLock _ -> {
                 if (!mayLeave && !hasRunOwn) {
                     throw new LockException.NotAcquired("cannot run the period " + verdict.period() + " of " + job.path
-                            + ": another host has held its lock for the whole interval; `quorate who " + lock.path + "` names it");
+                            + ": another host has held its lock for the whole interval; see `quorate who " + lock.path + "`");
                 }
             }
             case Decision.Run run -> {

@@ -153,9 +153,9 @@ public final class JobStatus {
             last.fields.asMap().forEach(changed::add);
         }
         if (last != null && Names.compare(last.period, entry.name()) != 0) {
-            changed.remove("error");
+            List.of("error", "progress").forEach(changed::remove);
         }
-        List.of("seconds", "localPeriod", "zone", "progress").forEach(changed::remove);
+        List.of("seconds", "localPeriod", "zone").forEach(changed::remove);
         return new JobStatus(new Json(changed).put("period", entry.name()).put("state", "running").put("attempt", entry.attempt)
                 .put("identity", new JsonPrimitive(entry.identity)).put("token", entry.token).put("began", format(entry.beganMs))
                 .put("zone", zone).put("progress", entry.progress).fields());

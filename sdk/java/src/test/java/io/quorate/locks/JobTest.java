@@ -21,6 +21,7 @@ import java.time.ZoneId;
 import java.time.ZoneOffset;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -256,13 +257,17 @@ class JobTest extends ServerTestBase {
     }
 
     @Test
-    void finishedWorkDoesNotWaitThroughAnOutageInsideALock() throws Exception {
+    void finishedWorkWaitsThroughAnOutageOnlyUntilTheSignalOfAnEnclosingLock() throws Exception {
         QuorateExtension.Link link = quorate.link();
-        CuratorFramework own = start(builder(link.connect()).sessionTimeoutMs(4000));
-        Options tolerant = Options.DEFAULT.withExitOnOverrun(false);
-        assertThrows(LockException.class, () -> new DistributedLock(own, "/outer", tolerant)
-                .run(held -> new PeriodicJob(own, "/jobs/a", tolerant).runOnce("1", run -> link.cut())));
+        CuratorFramework own = closeLater(new Quorate.Builder(Map.of()).servers(link.connect()).connect());
+        CompletableFuture<Boolean> wasHeld = new CompletableFuture<>();
+        spawn(() -> new DistributedLock(own, "/outer", Options.DEFAULT.withExitOnOverrun(false)).call(held -> {
+            assertThrows(LockException.Unavailable.class, () -> new PeriodicJob(own, "/jobs/a").runOnce("1", run -> link.cut()));
+            return wasHeld.complete(((Tenure) held).isHeld());
+        })).whenComplete((none, error) -> wasHeld.complete(false));
+        assertTrue(wasHeld.join());
         link.heal();
+        await(() -> status().state() == State.DONE);
     }
 
     @Test
