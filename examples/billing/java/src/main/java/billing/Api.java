@@ -1,7 +1,5 @@
 package billing;
 
-import io.quorate.locks.Election;
-import io.quorate.locks.Leader;
 import io.quorate.locks.LockException;
 import java.sql.SQLException;
 import java.util.Map;
@@ -15,7 +13,7 @@ import org.springframework.web.bind.annotation.RestController;
 
 /** The HTTP endpoints. On shutdown, Spring waits for their requests before it closes any bean. */
 @RestController
-record Api(Billing billing, Election election) {
+record Api(Billing billing, Thread loop) {
     @PostMapping("/orders/{order}/pay")
     ResponseEntity<?> pay(@PathVariable long order) throws Exception {
         try {
@@ -26,13 +24,8 @@ record Api(Billing billing, Election election) {
         }
     }
 
-    @GetMapping("/leader")
-    ResponseEntity<String> leader() throws Exception {
-        return ResponseEntity.of(election.leader().map(Leader::identity));
-    }
-
     @GetMapping("/livez")
     ResponseEntity<Void> liveness() {
-        return ResponseEntity.status(election.isLive() ? 200 : 503).build();
+        return ResponseEntity.status(loop.isAlive() ? 200 : 503).build();
     }
 }

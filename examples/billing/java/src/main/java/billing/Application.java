@@ -1,15 +1,16 @@
 package billing;
 
-import io.quorate.locks.Election;
+import io.quorate.locks.PeriodicJob;
 import io.quorate.locks.Quorate;
+import java.time.Duration;
 import org.apache.curator.framework.CuratorFramework;
-import org.springframework.boot.ApplicationRunner;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.DependsOn;
 
-/** A billing service: the leader charges all due orders once per period, and any instance charges one on request. */
+/** A billing service: one of the instances charges all subscribers once a day, and any instance charges an order on request. */
 @SpringBootApplication
 public class Application {
     public static void main(String[] arguments) {
@@ -22,19 +23,19 @@ public class Application {
     }
 
     @Bean
-    @DependsOn("billing") // Spring closes the election first, and then the client and the work's connection pool
-    Election election(CuratorFramework client) {
-        return new Election(client, "/billing/leader");
+    @DependsOn("billing") // Spring closes the job first, and then the client and the work's connection pool
+    PeriodicJob job(CuratorFramework client) {
+        return new PeriodicJob(client, "/billing/job").withCatchUp();
     }
 
-    @Bean
-    ApplicationRunner campaign(Election election, Billing billing) {
-        return arguments -> new Thread(() -> {
+    @Bean(initMethod = "start")
+    Thread loop(PeriodicJob job, Billing billing, @Value("${billing.interval-seconds:86400}") long seconds) {
+        return new Thread(() -> {
             try {
-                election.run(billing::lead);
+                job.run(Duration.ofSeconds(seconds), /* retryAfter= */ Duration.ofSeconds(1), billing::bill);
             } catch (Exception error) {
-                throw new IllegalStateException("the election has failed", error); // isLive() is now false
+                throw new IllegalStateException("the job's loop has ended", error); // /livez now fails
             }
-        }, "leader").start();
+        }, "billing");
     }
 }

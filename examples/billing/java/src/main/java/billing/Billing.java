@@ -1,11 +1,10 @@
 package billing;
 
 import io.quorate.locks.DistributedLock;
+import io.quorate.locks.JobRun;
 import io.quorate.locks.Lease;
 import io.quorate.locks.Options;
-import io.quorate.locks.PeriodicJob;
 import java.time.Duration;
-import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeoutException;
@@ -36,23 +35,20 @@ class Billing {
         }).orElseThrow(() -> new TimeoutException("cannot lock order " + order + " in time"));
     }
 
-    /** Bills once per period. A new leader first finishes a period that its predecessor has left unfinished. */
-    void lead(Lease term) throws Exception {
-        new PeriodicJob(client, "/billing/job").run(Duration.ofSeconds(1), /* retryAfter= */ Duration.ofSeconds(1), run -> {
-            long period = Instant.parse(run.period()).getEpochSecond();
-            for (long order : query(run, Long.class, "SELECT due_orders(?, to_timestamp(?))", term.token(), period)) {
-                pay(order);
-            }
-        });
+    /** Charges the orders of one period. After a crash or a failure, any instance repeats this for the unpaid ones. */
+    void bill(JobRun run) throws Exception {
+        for (long order : query(run, Long.class, "SELECT due_orders(?, ?)", run.token(), run.period())) {
+            pay(order);
+        }
     }
 
     /** Returns the first column. JDBC ignores interrupts, so the stop signal must cancel the statement. */
-    private <T> List<T> query(Lease held, Class<T> type, String sql, long... parameters) throws Exception {
+    private <T> List<T> query(Lease held, Class<T> type, String sql, Object... parameters) throws Exception {
         try (var connection = database.getConnection();
                 var statement = connection.prepareStatement(sql);
                 var cancel = held.onStop(statement::cancel)) {
             for (int i = 0; i < parameters.length; i++) {
-                statement.setLong(i + 1, parameters[i]);
+                statement.setObject(i + 1, parameters[i]);
             }
             held.check();
             var rows = statement.executeQuery();
