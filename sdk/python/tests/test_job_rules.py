@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from quorate_locks._rules import codec
 from quorate_locks._rules.cadence import Cadence
-from quorate_locks._rules.decide import Call, decide
+from quorate_locks._rules.call import Call
+from quorate_locks._rules.decide import decide
 from quorate_locks._rules.history import History
 from quorate_locks._rules.latest import Latest
 from quorate_locks._rules.name import order

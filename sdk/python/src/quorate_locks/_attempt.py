@@ -24,7 +24,7 @@ from ._lease import AsyncLease, Lease
 from ._loop import Latch, Signal, now
 from ._plan import Plan
 from ._requests import TRANSIENT
-from ._rules.decide import Run, Verdict
+from ._rules.call import Run, Verdict
 from ._rules.record import Outcome, Runner, clamp_ms
 from ._runtime import Runtime
 from ._session import RETRY_S

@@ -15,7 +15,7 @@ from ._job_store import JobStore
 from ._loop import log, now
 from ._plan import Plan
 from ._query import Query
-from ._rules.decide import Done, NeedsLock, Refuse, Run, Verdict, Wait
+from ._rules.call import Done, NeedsLock, Refuse, Run, Verdict, Wait
 from ._runtime import Runtime
 from ._session import RETRY_S
 from ._target import Target

@@ -10,7 +10,8 @@ from datetime import timedelta
 from ._errors import ClockSkew, IncompatiblePath, LockError, NotAcquired, UnknownPeriod
 from ._loop import log, now
 from ._rules.cadence import Cadence
-from ._rules.decide import Call, Done, Refuse, Verdict, Wait, decide
+from ._rules.call import Call, Done, Refuse, Verdict, Wait
+from ._rules.decide import decide
 from ._rules.history import Notice
 from ._rules.record import Record, Runner, clamp_ms, utc
 from ._rules.schedule import Schedule
