@@ -475,45 +475,49 @@ def one_lock_with_plain_curator(cell):
 
 @cell_for(["all"])
 def shared_job(cell):
-    """Each implementation runs a period that all others then skip. When all queue for a period, exactly one runs it."""
+    """Each implementation runs a period that all others then skip. When all queue for a period, exactly one runs it.
+
+    The release's libraries and CLI take part too.
+    """
     log = cell.witness.with_suffix(".periods")
     log.touch()
     drivers = [cell.start(implementation=it, rounds=0) for it in ("python", "go", "java", "rust")]
+    drivers += [cell.start("released", implementation=it, rounds=0) for it in ("python", "go", "java")]
+    binaries = [QUORATE, cell.released[1]]
 
-    def fire(runners, seconds):
-        """Starts one attempt in each runner. None stands for the CLI, whose process is returned."""
-        for driver in filter(None, runners):
-            driver.tell(f"period {cell.path} {seconds}")
-        if None in runners:
-            words = [QUORATE, "lock", cell.path, f"--every={seconds}s", "--server", ",".join(cell.servers.addresses)]
-            words += ["--", "sh", "-c", 'echo "cli $QUORATE_PERIOD" >> "$0"', log]
-            return spawn(cell.cleanup, words, cell.directory / "cli.log", env=ENVIRONMENT | {"TZ": "UTC"})
-        return None
+    def fire(runners, path, seconds):
+        """Starts one attempt in each driver and each binary, and returns the processes of the binaries."""
+        for driver in (it for it in runners if it in drivers):
+            driver.tell(f"period {path} {seconds}")
+        words = ["lock", path, f"--every={seconds}s", "--server", ",".join(cell.servers.addresses)]
+        words += ["--", "sh", "-c", 'echo "cli $QUORATE_PERIOD" >> "$0"', log]
+        output, environment = cell.directory / "cli.log", ENVIRONMENT | {"TZ": "UTC"}
+        return [spawn(cell.cleanup, [it, *words], output, env=environment) for it in runners if it in binaries]
 
-    def runs(runners, cli):
+    def runs(runners, processes):
         """Returns the period of each new run, once the runners have ended. Their results must agree with the log."""
-        assert not cli or cli.wait(LIMIT_S) == 0
-        results = {it.identity: it.expect("job period ok ran", "job period ok skipped") for it in filter(None, runners)}
+        assert [it.wait(LIMIT_S) for it in processes] == [0] * len(processes)
+        outcomes = ("job period ok ran", "job period ok skipped")
+        results = {it.identity: it.expect(*outcomes) for it in runners if it in drivers}
         made = [it.split() for it in log.read_text().splitlines()]
         log.write_text("")
         assert [it for it in results if results[it].endswith("ran")] == [it for it, _ in made if it != "cli"], made
         return [period for _, period in made]
 
-    # The interval is also the wait limit, so it must be long. With three quarters of the time since 1970, the current
-    # period is the second one, and starts at the interval's length. A longer interval therefore names a later period.
-    everyone, seconds = [*drivers, None], int(time.time()) * 3 // 4 // 86400 * 86400
-    for first in everyone:
-        seconds += 86400
-        assert runs([first], fire([first], seconds)) == [time.strftime("%Y-%m-%d", time.gmtime(seconds))]
-        assert runs(everyone, fire(everyone, seconds)) == []
-    for _ in everyone:
-        seconds += 1
+    # These periods last for years, so that none ends during the test. The short one begins within the long one.
+    now, everyone = int(time.time()), [*drivers, *binaries]
+    long_s, short_s = now * 3 // 4 // 86400 * 86400, now * 3 // 10 // 86400 * 86400 + 1
+    for number, first in enumerate(everyone):
+        # A new job each time, because a library stops waiting for the lock of a job that it calls often.
+        path, others = f"{cell.path}/{number}", [it for it in everyone if it is not first]
+        assert runs([first], fire([first], path, long_s)) == [time.strftime("%Y-%m-%d", time.gmtime(long_s))]
+        assert runs(others, fire(others, path, long_s)) == []
         # Behind the gate, all runners have found the period due before any of them can run it.
-        gate = cell.admin.create(f"{cell.path}/lock/gate-lock-", ephemeral=True, sequence=True)
-        cli = fire(everyone, seconds)
-        wait_until(lambda: len(cell.admin.get_children(f"{cell.path}/lock")) == 1 + 2 * len(everyone), "all to queue")
+        gate = cell.admin.create(f"{path}/lock/gate-lock-", ephemeral=True, sequence=True)
+        processes = fire(everyone, path, short_s)
+        wait_until(lambda at=path: len(cell.admin.get_children(f"{at}/lock")) == 1 + 2 * len(everyone), "all to queue")
         cell.admin.delete(gate)
-        assert runs(everyone, cli) == [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))]
+        assert runs(everyone, processes) == [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(3 * short_s))]
 
 
 @cell_for(["all"])
