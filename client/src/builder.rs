@@ -22,6 +22,7 @@ use crate::metrics::Metrics;
 use crate::operation::auth_bytes;
 use crate::sasl::{LoginFault, SaslLogin};
 use crate::session::core::{Core, Granted, Settings};
+use crate::session::job_session::{self, JobSession};
 use crate::session::lease::LeaseCell;
 use crate::session::request_queue::{Limits, RequestQueue};
 use crate::session::state::SessionState;
@@ -127,6 +128,9 @@ fn failures_text(failures: &[(Host, Arc<DialError>)]) -> String {
 pub struct ClientBuilder {
     connect_string: Result<ConnectString, ConnectStringError>,
     session_timeout: Duration,
+    /// The program has chosen the timeout, so it also applies to jobs.
+    has_own_timeout: bool,
+    is_job_session: bool,
     connect_timeout: Duration,
     end_on_refusal: bool,
     attempt_timeout: Option<Duration>,
@@ -170,6 +174,8 @@ impl ClientBuilder {
         Self {
             connect_string: connect_string.parse(),
             session_timeout: SESSION_TIMEOUT,
+            has_own_timeout: false,
+            is_job_session: false,
             connect_timeout: CONNECT_TIMEOUT,
             end_on_refusal: false,
             attempt_timeout: None,
@@ -199,9 +205,18 @@ impl ClientBuilder {
     ///
     /// The server may grant a different value; [`Client::session_timeout`] returns the negotiated
     /// one.
+    ///
+    /// Unless this is set, periodic jobs hold their locks in a second session of 40 seconds.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
-        self.session_timeout = timeout;
+        (self.session_timeout, self.has_own_timeout) = (timeout, true);
         self
+    }
+
+    /// Makes this a session for the locks of periodic jobs. Not a stable API.
+    #[doc(hidden)]
+    pub fn job_session(mut self) -> Self {
+        self.is_job_session = true;
+        self.session_timeout(job_session::TIMEOUT)
     }
 
     /// Sets how long [`ClientBuilder::connect`] keeps trying. Default: 15 seconds.
@@ -410,6 +425,14 @@ impl ClientBuilder {
     /// Panics if called outside a Tokio runtime.
     pub fn start(self) -> Result<Client, ConnectError> {
         self.check()?;
+        let job_settings = (!self.has_own_timeout).then(|| Self {
+            on_expiry: OnExpiry::NewSession,
+            allow_read_only: false,
+            keep_lease: true,
+            ticket: None,
+            metrics: None,
+            ..self.clone().job_session()
+        });
         let connect_string = self.connect_string?;
         let hosts = connect_string.hosts().to_vec();
         let chroot: Chroot = connect_string.chroot().clone();
@@ -432,6 +455,7 @@ impl ClientBuilder {
         }
         let settings = Settings {
             timeout: self.session_timeout,
+            is_job_session: self.is_job_session,
             allow_read_only: self.allow_read_only,
             frame_bytes_max: self.frame_bytes_max,
             reply_bytes_max: self.reply_bytes_max.unwrap_or_else(|| {
@@ -462,6 +486,7 @@ impl ClientBuilder {
             queue,
             states: seen_states,
             lease: LeaseCell::default(),
+            job_session: JobSession::new(job_settings),
             unfinished: watch::Sender::new(0),
             keepers: watch::Sender::default(),
             runtime: tokio::runtime::Handle::current(),

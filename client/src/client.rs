@@ -283,6 +283,22 @@ impl Client {
         LockUse::new(&self.shared().queue, path, slots)
     }
 
+    /// Returns the client that holds the locks of periodic jobs: a second session of 40 s, or this one if the program has
+    /// chosen its timeout. Unless it `may_open` that session, it returns this client until then. Not a stable API.
+    #[doc(hidden)]
+    pub fn for_jobs(&self, may_open: bool) -> Self {
+        let (session, _runtime) = (&self.shared().job_session, self.runtime().enter());
+        let client = if may_open {
+            session.open()
+        } else {
+            session.get()
+        };
+        Self {
+            chroot: self.chroot.clone(),
+            ..client.unwrap_or_else(|| self.clone())
+        }
+    }
+
     /// Returns the client's clock.
     pub fn clock(&self) -> Clock {
         self.shared().clock
@@ -363,6 +379,14 @@ impl Client {
     /// dropped, the session still closes, without waiting for unfinished work.
     pub async fn close(self) {
         let closes = CloseWhenDropped(self.shared());
+        // A job's work may use this client until it has ended.
+        if let Some(jobs) = self.shared().job_session.end() {
+            jobs.close_own(CloseWhenDropped(jobs.shared())).await;
+        }
+        self.close_own(closes).await;
+    }
+
+    async fn close_own(&self, closes: CloseWhenDropped<'_>) {
         if self.shared().is_kept_by_caller() {
             drop(closes);
             // Asynchronous work is dropped here. Only work that blocks on this future gets further.

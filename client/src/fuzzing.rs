@@ -65,6 +65,7 @@ impl Bench {
         }));
         let settings = Settings {
             timeout: Duration::from_secs(3),
+            is_job_session: false,
             allow_read_only: true,
             frame_bytes_max: 1 << 10,
             reply_bytes_max: 1 << 20,

@@ -186,5 +186,7 @@ pub mod internal {
     pub use crate::session::keeper::{Dependent, poll_siblings};
     pub use crate::session::lock_use::LockUse;
     #[cfg(unix)]
+    pub use crate::session::ticket_file::job_ticket_path;
+    #[cfg(unix)]
     pub use crate::session::ticket_lock::TicketLock;
 }

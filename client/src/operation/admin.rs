@@ -155,6 +155,7 @@ impl Authenticate {
                 limit,
             }));
         }
+        client.shared().job_session.authenticate(scheme, proof);
         let (reply, answer) = tokio::sync::oneshot::channel();
         client.shared().queue.add(Work::Authenticate {
             scheme: scheme.to_owned(),

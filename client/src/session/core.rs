@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use self::one_watch::{Watching, recursive_again, without_watch};
 use self::requests::{put_request, write_auth, write_ping, write_request};
+use super::job_session;
 use super::lease::{Lease, LeaseInstant};
 use super::request_queue::{Call, Closing, Over, Released, RequestQueue, Work};
 use super::window::Window;
@@ -46,6 +47,8 @@ const UNANSWERED_TIMEOUTS: u32 = 3;
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) timeout: Duration,
+    /// See [`job_session`].
+    pub(crate) is_job_session: bool,
     pub(crate) allow_read_only: bool,
     /// The largest frame that servers accept.
     pub(crate) frame_bytes_max: usize,
@@ -95,6 +98,8 @@ pub(crate) enum Attached {
 struct ConnectionState {
     /// The session timeout granted on this connection, possibly by a read-only server.
     timeout: Duration,
+    /// The timeout from which the intervals of pings and reads are derived.
+    pace: Duration,
     last_heard: Instant,
     /// Pings that have no response yet.
     pings: VecDeque<Ping>,
@@ -220,6 +225,12 @@ impl Core {
         }
     }
 
+    /// Returns true if this is a job's session, and its lease may still be saved by a prompt reconnect.
+    pub(crate) fn is_urgent(&self) -> bool {
+        let lasts = |it: LeaseInstant| !it.remaining().is_zero();
+        self.settings.is_job_session && self.lease.deadline().is_some_and(lasts)
+    }
+
     pub(crate) fn session(&self) -> Option<&Granted> {
         self.session.as_ref()
     }
@@ -298,6 +309,10 @@ impl Core {
         self.close_xid = None;
         self.up = Some(ConnectionState {
             timeout,
+            pace: match self.settings.is_job_session {
+                true => timeout.min(job_session::PACE),
+                false => timeout,
+            },
             last_heard: now,
             pings: VecDeque::new(),
             auths: VecDeque::new(),
@@ -529,7 +544,7 @@ impl Core {
         if up.has_resumed_unconfirmed && up.is_zookeeper() {
             return Duration::ZERO;
         }
-        up.timeout / self.pings_per_timeout()
+        up.pace / self.pings_per_timeout()
     }
 
     fn pings_per_timeout(&self) -> u32 {
@@ -806,7 +821,7 @@ impl Call {
 /// Returns the read timeout: two thirds of the session timeout, as in ZooKeeper's clients. The last
 /// third is for connecting to another server.
 fn silence_max(up: &ConnectionState) -> Duration {
-    up.timeout * 2 / 3
+    up.pace * 2 / 3
 }
 
 fn bad_request(target: &Target, error: &jute::Error) -> Error {

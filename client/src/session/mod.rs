@@ -1,6 +1,7 @@
 //! A session with an ensemble, over however many connections.
 
 pub(crate) mod core;
+pub(crate) mod job_session;
 pub(crate) mod keeper;
 pub(crate) mod lease;
 pub(crate) mod lock_use;

@@ -19,6 +19,7 @@ use tracing::Instrument;
 use tracing::field::{DisplayValue, display};
 
 use super::core::{Attached, Broken, Core};
+use super::job_session::{self, JobSession};
 use super::keeper::Keepers;
 use super::lease::LeaseCell;
 use super::request_queue::{Closing, Over, RequestQueue};
@@ -76,6 +77,7 @@ pub(crate) struct Shared {
     pub(crate) queue: Arc<RequestQueue>,
     pub(crate) states: watch::Receiver<SessionState>,
     pub(crate) lease: LeaseCell,
+    pub(crate) job_session: JobSession,
     /// The number of [`Unfinished`](crate::Unfinished) guards that closing the session waits for.
     pub(crate) unfinished: watch::Sender<usize>,
     pub(crate) keepers: watch::Sender<Keepers>,
@@ -234,7 +236,10 @@ impl Task {
         let random = self.random.random_range(0.5..1.0);
         // Cap the backoff so that it cannot cause the session to expire.
         let max = self.core.timeout() / 6;
-        let max = max.clamp(ROUND_PAUSE_MIN, ROUND_PAUSE_MAX);
+        let max = match self.core.is_urgent() {
+            true => job_session::ROUND_PAUSE_MAX,
+            false => max.clamp(ROUND_PAUSE_MIN, ROUND_PAUSE_MAX),
+        };
         let span = (*pause).min(max);
         *pause = (span * 2).min(max);
         self.sleep_down(span.mul_f64(random)).await
@@ -398,8 +403,12 @@ impl Task {
     fn attempt_timeout(&self) -> Duration {
         let hosts = u32::try_from(self.dialer.hosts().len()).unwrap_or(u32::MAX);
         let share = self.core.timeout() / hosts.max(1);
+        let max = match self.core.is_urgent() {
+            true => job_session::ATTEMPT_MAX,
+            false => ATTEMPT_MAX,
+        };
         self.attempt_timeout
-            .unwrap_or(share.min(ATTEMPT_MAX))
+            .unwrap_or(share.min(max))
             .max(ATTEMPT_MIN)
     }
 

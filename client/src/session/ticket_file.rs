@@ -15,12 +15,13 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use tokio::task::JoinHandle;
 
 use super::ticket_lock::{TicketLock, is_granted, open};
-use crate::{Client, SessionState, SessionTicket};
+use crate::{Client, SessionId, SessionState, SessionTicket};
 
 /// Keeps the [ticket](SessionTicket) of a client's current session in a file, so that a supervisor can release the locks of
 /// a dead process with `quorate sessions close --ticket-file FILE`.
 ///
-/// The file is rewritten for every new session. The command refuses to use it while this value exists, or while any child
+/// The file is rewritten for every new session, and `FILE.job` has the ticket of the session that holds the locks of
+/// periodic jobs. The command refuses to use it while this value exists, or while any child
 /// process that was started meanwhile is running. Dropping the value removes the file if the session has ended.
 ///
 /// ```no_run
@@ -79,44 +80,74 @@ impl TicketFile {
             Ok(is_granted(flock(&file, FlockOperation::NonBlockingLockShared))?.then_some(file))
         })?;
         fcntl_setfd(&busy, FdFlags::empty()).map_err(|error| failed(path, error.into()))?;
-        let (mut states, ticket) = (client.states(), client.ticket());
+        let ticket = client.ticket();
         if let Some(ticket) = &ticket {
             ticket.save(path).map_err(|error| failed(path, error))?;
         }
-        let mut saved = ticket.as_ref().map(SessionTicket::session);
+        // Like the first ticket, that of an earlier owner's jobs is replaced.
+        let _ = std::fs::remove_file(job_ticket_path(path));
         let path = Arc::new(Mutex::new(Some(path.to_owned())));
         let (followed, file) = (client.clone(), Arc::clone(&path));
-        let follow = async move {
-            while states.next().await.is_some() {
-                let ticket = followed.ticket().filter(|it| Some(it.session()) != saved);
-                if let (Some(ticket), Some(path)) = (ticket, &*file.lock()) {
-                    match ticket.save(path) {
-                        Ok(()) => saved = Some(ticket.session()),
-                        Err(error) => tracing::warn!(path = %path.display(), %error,
-                            "cannot update the ticket file: if this process dies, its session has to expire"),
-                    }
+        let follow_both = async move {
+            let jobs = async {
+                if let Some(jobs) = followed.shared().job_session.opened().await {
+                    follow(&jobs, None, &file, job_ticket_path).await;
                 }
-            }
+            };
+            let saved = ticket.as_ref().map(SessionTicket::session);
+            tokio::join!(follow(&followed, saved, &file, Path::to_owned), jobs);
         };
         let _runtime = client.runtime().enter();
         Ok(Self {
             client: client.clone(),
             path,
-            follower: client.process().spawn(follow),
+            follower: client.process().spawn(follow_both),
             _locks: (owner, busy),
         })
+    }
+}
+
+/// Returns the path of the ticket for the session that holds the locks of periodic jobs.
+pub fn job_ticket_path(path: &Path) -> PathBuf {
+    path.with_added_extension("job")
+}
+
+/// Writes the ticket of each session other than `saved`, to the path that `name` derives from `file`.
+async fn follow(
+    client: &Client,
+    mut saved: Option<SessionId>,
+    file: &Mutex<Option<PathBuf>>,
+    name: fn(&Path) -> PathBuf,
+) {
+    let mut states = client.states();
+    loop {
+        let ticket = client.ticket().filter(|it| Some(it.session()) != saved);
+        if let (Some(ticket), Some(path)) = (ticket, &*file.lock()) {
+            let path = name(path);
+            match ticket.save(&path) {
+                Ok(()) => saved = Some(ticket.session()),
+                Err(error) => tracing::warn!(path = %path.display(), %error,
+                    "cannot update the ticket file: if this process dies, its session has to expire"),
+            }
+        }
+        if states.next().await.is_none() {
+            return;
+        }
     }
 }
 
 impl Drop for TicketFile {
     fn drop(&mut self) {
         self.follower.abort();
-        // After a panic or an early return, the supervisor still needs the ticket.
-        let has_ended = match self.client.state() {
-            SessionState::Closed => self.client.is_closing(),
+        // After a panic or an early return, the supervisor still needs the tickets.
+        let has_ended = |client: &Client| match client.state() {
+            SessionState::Closed => client.is_closing(),
             state => state.is_over(),
         };
-        if let Some(path) = self.path.lock().take().filter(|_| has_ended) {
+        let jobs = self.client.shared().job_session.get();
+        let have_ended = has_ended(&self.client) && jobs.iter().all(has_ended);
+        if let Some(path) = self.path.lock().take().filter(|_| have_ended) {
+            let _ = std::fs::remove_file(job_ticket_path(&path));
             let _ = std::fs::remove_file(path);
         }
     }

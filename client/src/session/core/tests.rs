@@ -32,6 +32,7 @@ impl Bench {
         let queue = Arc::new(RequestQueue::new(Limits::default()));
         let settings = Settings {
             timeout: TIMEOUT,
+            is_job_session: false,
             allow_read_only: false,
             frame_bytes_max: 1 << 20,
             reply_bytes_max: 8 << 20,
