@@ -167,8 +167,9 @@ mod linux {
     }
 
     /// Returns a mask with bit N - 1 set for each signal N that this process ignores.
-    pub(crate) fn ignored_signals() -> u64 {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    pub(crate) fn ignored_signals(process: Option<i32>) -> u64 {
+        let name = process.map_or_else(|| "self".to_owned(), |it| it.to_string());
+        let status = fs::read_to_string(format!("/proc/{name}/status")).unwrap_or_default();
         let mut lines = status.lines();
         let mask = lines.find_map(|line| line.strip_prefix("SigIgn:"));
         mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
@@ -321,7 +322,7 @@ mod other {
     }
 
     /// Reading a signal's disposition needs `unsafe` code here, so `nohup` is not detected.
-    pub(crate) fn ignored_signals() -> u64 {
+    pub(crate) fn ignored_signals(_: Option<i32>) -> u64 {
         0
     }
 

@@ -53,13 +53,11 @@ async fn main() -> Result<(), Failure> {
         ended??;
     }
 
-    let late = connect(&address, night - 24 * HOUR).await?;
+    let late = connect(&address, night + HOUR).await?;
     let job = PeriodicJob::new(&late, &path).identity("machine-4");
-    for period in ["2026-12-21", "2026-12-22"] {
-        let again = job.run_period(period, async |_| Err::<(), _>("it was done before"));
-        if again.await? {
-            return Err(format!("{period} was done twice").into());
-        }
+    let again = job.run_period("2026-12-22", async |_| Err::<(), _>("it was done before"));
+    if again.await? {
+        return Err("the night was done twice".into());
     }
     // `quorate get` shows the same status.
     let last = job.status().await?.ok_or("the job was never run")?;

@@ -1,6 +1,6 @@
 //! The error type of all recipes.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorate_client::internal::shell_word;
 use quorate_client::{Outcome, Reason, SessionId};
@@ -148,6 +148,38 @@ pub enum Error {
         path: String,
         /// Why the run must stop.
         reason: StopReason,
+    },
+    /// The job's record cannot tell whether a period is done, so the period was not run.
+    #[error(
+        "cannot tell whether the period {period} of {path} is done, because it is older than the job's history, or a host of \
+         release 0.6 may have run it: if it did not run, use `quorate lock {} --every INTERVAL --period {} --force -- COMMAND`",
+        shell_word(path),
+        shell_word(period)
+    )]
+    #[non_exhaustive]
+    UnknownPeriod {
+        /// The job's path.
+        path: String,
+        /// The period's name.
+        period: String,
+    },
+    /// By the servers' clock, a job's period has not begun, or is over and a later one has begun.
+    #[error(
+        "the period {period} of {path} is not the current one: the time is {} on the servers and {} on this host: check \
+         the clocks",
+        humantime::format_rfc3339_seconds(*.servers),
+        humantime::format_rfc3339_seconds(*.host)
+    )]
+    #[non_exhaustive]
+    ClockSkew {
+        /// The job's path.
+        path: String,
+        /// The period's name.
+        period: String,
+        /// This host's time.
+        host: SystemTime,
+        /// The servers' time.
+        servers: SystemTime,
     },
     /// The watchdog thread that [`Overrun`](crate::Overrun) requires could not be
     /// started, so the work was not run.

@@ -182,10 +182,10 @@ pub use barrier::two_phase_commit::{
     Ballot, Decision, Participant, Proposal, TwoPhaseCommit, Vote,
 };
 pub use error::Error;
+pub use job::every::Every;
 pub use job::periodic_job::PeriodicJob;
-pub use job::periods::Every;
+pub use job::rules::latest::{JobState, JobStatus, PeriodDone};
 pub use job::run::JobRun;
-pub use job::status::{JobState, JobStatus, PeriodDone};
 pub use lock::acquire::Acquire;
 pub use lock::election;
 pub use lock::election::{Election, HealthState, Leadership, Term};
@@ -235,8 +235,7 @@ pub use value::shared_value::{Format, SharedValue, Values, Versioned};
 /// For the `quorate` command. Not a stable API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::job::calendar::Calendar;
-    pub use crate::job::periods::Period;
+    pub use crate::job::call::{JobCall, LONG_LEASE_FROM, Step, Turn};
 }
 
 /// Compiles the code examples in these pages as doctests.

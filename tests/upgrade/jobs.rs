@@ -43,8 +43,6 @@ fn released_hosts_and_new_ones_run_a_period_once_whichever_has_started_the_job()
         let (ran, skipped) = ((Some(0), "ran".to_owned()), (Some(0), String::new()));
         for (job, first, second) in [("old", &old, &new), ("new", &new, &old)] {
             assert_eq!(attempt(first, job, "echo ran"), ran, "{job} {zone} {every}");
-            // The host that starts a job decides its zone. Release 0.5 records none, which means UTC.
-            let started_with_zone = has_zone(job);
             for host in [second, first] {
                 assert_eq!(
                     attempt(host, job, "echo ran"),
@@ -52,16 +50,32 @@ fn released_hosts_and_new_ones_run_a_period_once_whichever_has_started_the_job()
                     "{job} {zone} {every}"
                 );
             }
-            assert_eq!(has_zone(job), started_with_zone, "{job} {zone} {every}");
+            assert!(has_zone(job), "{job} {zone} {every}");
         }
-        assert!(has_zone("new"));
-
-        assert_eq!(attempt(&new, "retried", "false").0, Some(1));
-        assert_eq!(attempt(&old, "retried", "echo ran"), ran, "{zone} {every}");
-        assert_eq!(
-            attempt(&new, "retried", "echo ran"),
-            skipped,
-            "{zone} {every}"
+        for (job, first, second) in [("by-new", &old, &new), ("by-old", &new, &old)] {
+            assert_eq!(attempt(first, job, "false").0, Some(1));
+            let retried = attempt(second, job, "printenv QUORATE_ATTEMPT");
+            assert_eq!(retried, (Some(0), "2".to_owned()), "{job} {zone} {every}");
+            for host in [first, second] {
+                assert_eq!(
+                    attempt(host, job, "echo ran"),
+                    skipped,
+                    "{job} {zone} {every}"
+                );
+            }
+        }
+    }
+    // An earlier period must not make an old host repeat the current one.
+    for (program, words, expected) in [
+        (&new, "", "ran"),
+        (&new, "--period 2020-01-01 ", "ran"),
+        (&old, "", ""),
+    ] {
+        let done = quorate(
+            program,
+            "UTC",
+            &format!("lock /backfill --every 1d {words}-- echo ran"),
         );
+        assert_eq!((done.code, done.stdout.trim()), (Some(0), expected));
     }
 }

@@ -65,7 +65,7 @@ impl Signals {
     }
 
     pub(super) fn catch(signals: &[Signal]) -> io::Result<Self> {
-        let ignored = crate::platform::ignored_signals();
+        let ignored = crate::platform::ignored_signals(None);
         let numbers = signals.iter().map(|signal| signal.as_raw());
         let numbers = numbers.filter(|number| ignored & (1 << (number - 1)) == 0);
         let (read, write) = UnixStream::pair()?;

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_client::internal::TicketLock;
+use quorate_client::internal::{TicketLock, job_ticket_path};
 use quorate_client::{ConnectError, SessionId, SessionTicket, TicketFile, TicketFileError};
 use quorate_server::config::encoding;
 use tokio::time::{Instant, sleep, timeout};
@@ -151,6 +151,15 @@ pub(super) async fn close_by_file(cli: &Cli, path: &Path) -> Result<(), Failure>
     let session = ticket.session();
     wait_for_children(path, session, cli.options.timeout).await?;
     let closed = close(&cli.options, ticket).await?;
+    // A library holds the locks of periodic jobs in a second session.
+    let jobs = job_ticket_path(path);
+    if let Some(ticket) = std::fs::read_to_string(&jobs)
+        .ok()
+        .and_then(|it| it.parse().ok())
+    {
+        close(&cli.options, ticket).await?;
+        let _ = std::fs::remove_file(jobs);
+    }
     // If it stays, the next call finds that the session has ended.
     let _ = std::fs::remove_file(path);
     let text = match closed {

@@ -76,11 +76,10 @@ fn a_run_that_is_skipped_because_summer_time_has_started_warns() {
     assert_eq!(run_in(&summer), "executed\n");
     assert_eq!(run_in(&summer), "", "a second host is silent");
 
-    let mut record = host.record();
-    record["began"] = humantime::format_rfc3339(now - 23 * HOUR)
-        .to_string()
-        .into();
-    run(host.command("set /job").arg(record.to_string()), 0);
+    let (record, history) = (host.record(), run(&mut host.command("get /job/periods"), 0));
+    let mut history: Value = serde_json::from_str(&history).expect("JSON");
+    history["entries"][0]["beganMs"] = timestamp(now - 23 * HOUR).as_millisecond().into();
+    run(host.command("set /job/periods").arg(history.to_string()), 0);
     assert_eq!(
         run_in("AAA-1"),
         "",

@@ -17,6 +17,7 @@ mod etcd;
 mod fixture;
 mod https;
 mod isolation;
+mod jobs;
 mod lines;
 mod lock;
 mod log_entries;

@@ -49,14 +49,23 @@ fn a_host_without_tzdata_knows_the_named_zones() {
 }
 
 #[test]
-fn a_job_with_an_offset_and_a_record_without_a_zone_stay_in_utc() {
+fn a_job_that_begins_with_an_offset_is_in_utc_unless_it_names_a_zone() {
     let (host, (zone, day)) = (Host::start(), distant_zone());
     for words in ["--offset 0s -- false", "-- false"] {
         let mut job = host.command(&format!("lock /job --every 1d {words}"));
         run(job.env("TZ", &zone), 1);
         let record = host.record();
-        assert!(record["zone"].is_null(), "{record}");
+        assert_eq!(record["zone"], "UTC");
         assert_ne!(record["period"], day);
+    }
+    let named = format!("lock /named --every 1d --offset 1h --zone {zone} {PRINT_PERIOD}");
+    assert_eq!(run(&mut host.command(&named), 0).trim(), day);
+    for words in ["1d --zone Mars/Olympus", "1h --zone UTC"] {
+        let refused = run(
+            &mut host.command(&format!("lock /job --every {words} -- true")),
+            125,
+        );
+        assert_names(&refused, &["--zone"]);
     }
 }
 

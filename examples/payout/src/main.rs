@@ -30,12 +30,14 @@ async fn main() -> Result<(), Error> {
         .connect()
         .await?;
     let shutdown = CancellationToken::new();
-    let job = PeriodicJob::new(&client, "/jobs/payout").shutdown(shutdown.clone());
+    let job = PeriodicJob::new(&client, "/jobs/payout")
+        .catch_up()
+        .shutdown(shutdown.clone());
     tokio::spawn(async move {
         tokio::signal::ctrl_c().await.ok();
         shutdown.cancel();
     });
-    // At 02:00 UTC. Another machine goes on where this one stops.
+    // At 02:00 UTC, and later for any night that was missed. Another machine resumes where this one stops.
     job.run(Every::new(24 * HOUR).offset(2 * HOUR), |run| {
         pay_all(run, &database)
     })

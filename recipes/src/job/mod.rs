@@ -1,14 +1,12 @@
 //! Jobs that are done once for each period, on whichever of several processes.
 //!
-//! [`periods`] names the periods, [`status`] is the record and decides what comes next: both are pure.
-//! [`calendar`] counts days and months in the record's time [`zone`].
-//! [`periodic_job`] runs the work under a lock, and [`run`] is what the work sees.
+//! [`rules`] decides what comes next, and is pure. [`call`] applies it to the record in the [`store`], with the host's time
+//! [`zone`]. [`periodic_job`] runs the work under a lock, and [`run`] is what the work sees.
 
-pub(crate) mod calendar;
+pub(crate) mod call;
+pub(crate) mod every;
 pub(crate) mod periodic_job;
-pub(crate) mod periods;
+pub(crate) mod rules;
 pub(crate) mod run;
-pub(crate) mod status;
-#[cfg(test)]
-mod tests;
+mod store;
 mod zone;

@@ -1,29 +1,27 @@
 //! A job that runs once per period, on any one of several processes.
 //!
-//! The job's znode holds its record, [`JobStatus`], and the child `lock` is a
-//! [`Mutex`](crate::Mutex). A process that finds work due queues for the lock, and reads the record
-//! again once it holds the lock. Every record write is a transaction that only the lock holder can
-//! commit.
+//! The job's znode and its child `periods` hold the [record](super::store), and the child `lock` is a
+//! [`Mutex`](crate::Mutex). A process that finds work due queues for the lock, and decides again once it holds the lock.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_client::{Client, Reason};
 use tokio_util::sync::CancellationToken;
 
-use crate::job::calendar::Calendar;
-use crate::job::periods::{Every, Period, compare};
+use crate::job::call::{JobCall, Step, Turn, millis};
+use crate::job::rules::name::compare;
 use crate::job::run::JobRun;
-use crate::job::status::{JobStatus, next};
+use crate::job::store::parse_latest;
 use crate::lock::acquire::Acquire;
+use crate::lock::guard::run::conclude;
 use crate::lock::layout::naming::Role;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::lock::methods::lock_delay;
 use crate::lock::options::{Options, options};
-use crate::shared::directory::{Kind, claim_with_acl};
+use crate::shared::directory::Kind;
 use crate::shared::retry::Retry;
 use crate::shared::waiting;
-use crate::{Error, Guard, Lease, OnSessionLoss};
+use crate::{Error, Every, JobStatus, Lease, OnSessionLoss};
 
 /// The name of the child znode that serves as the lock.
 const LOCK: &str = "lock";
@@ -60,14 +58,16 @@ const LOOK: Duration = Duration::from_secs(60);
 ///
 /// # Guarantees
 ///
-/// - Once the work returns `Ok` for a period, no process runs that period or any earlier one again,
-///   even a process that starts late or whose clock is behind.
+/// - Once the work returns `Ok` for a period, no process runs that period again. The result is recorded even after an
+///   outage, unless another attempt has begun by then.
 /// - Only one process runs the work at a time, as under a [`Mutex`](crate::Mutex): the work is
 ///   signalled to stop and dropped before another runner can start.
 /// - A started period is finished before the next starts. If its runner dies, the next runner
 ///   resumes from the saved progress. Failed work is retried by any process after [a
 ///   delay](PeriodicJob::retry_after), [without limit](PeriodicJob::attempts) as long as no later
 ///   period is due.
+/// - Unless the client has a [timeout of its own](quorate_client::ClientBuilder::session_timeout), a job whose periods are
+///   named or last at least a minute holds its lock in a second session of 40 s. An outage of 20 s then does not stop a run.
 ///
 /// # Requirements on the work
 ///
@@ -83,40 +83,31 @@ const LOOK: Duration = Duration::from_secs(60);
 ///
 /// # Scheduling
 ///
-/// A period starts as soon as any process's clock reaches it. If periods were missed because every
-/// process was down, only the latest is run, late; see [`PeriodicJob::start_within`]. Likewise, a
-/// run that overruns its period is followed by a run for the latest period only. A job that has
-/// never run starts immediately.
+/// A period starts as soon as any process's clock reaches it, but at most five minutes before the servers' clock does. A job
+/// that has never run starts immediately. Periods that no process has started in time are recorded and logged as missed,
+/// and run only [by name](PeriodicJob::run_period) or with [`PeriodicJob::catch_up`].
 ///
-/// Periods are ordered by name, comparing embedded numbers numerically. After a run by a process
-/// whose clock is a year ahead, the job waits for a year and logs a warning. To reset the job, run
-/// `quorate set PATH ''`.
-///
-/// While two versions of a service run with different schedules, every distinctly named period of
-/// either schedule is run.
+/// `docs/recipes/jobs.md` in the repository describes time zones, changed schedules and lost attempts.
 #[doc(alias("CronJob", "Scheduler", "ShedLock", "SchedulerLock", "cron"))]
 #[derive(Clone, Debug)]
 pub struct PeriodicJob {
     /// The lock's options.
-    options: Options,
-    path: String,
-    attempts: u32,
+    pub(super) options: Options,
+    pub(super) path: String,
+    pub(super) attempts: u32,
+    pub(super) catch_up: bool,
+    pub(super) zone: Option<String>,
     retry_after: Duration,
-    start_within: Duration,
+    start_within: Option<Duration>,
     shutdown: CancellationToken,
 }
 
-/// Returns the period that may start now, given the job's latest run.
-trait Due: Fn(Option<&JobStatus>) -> Result<Option<Period>, Error> {}
-
-impl<F: Fn(Option<&JobStatus>) -> Result<Option<Period>, Error>> Due for F {}
-
-/// The outcome of an attempt.
-enum Turn {
-    /// There was nothing to do.
-    Nothing,
-    /// The attempt has ended. Contains the period's name if the period was completed.
-    Ran(Option<String>),
+/// The result of one pass of a call.
+enum Pass {
+    /// No attempt was made.
+    Idle(Turn),
+    /// An attempt at this period has ended.
+    Ran { period: String, is_done: bool },
 }
 
 impl PeriodicJob {
@@ -128,7 +119,9 @@ impl PeriodicJob {
             path: path.to_owned(),
             attempts: ATTEMPTS,
             retry_after: PAUSE,
-            start_within: Duration::MAX,
+            catch_up: false,
+            zone: None,
+            start_within: None,
             shutdown: CancellationToken::new(),
         }
     }
@@ -137,6 +130,22 @@ impl PeriodicJob {
 options!(PeriodicJob);
 
 impl PeriodicJob {
+    /// Also runs the periods that were missed or have failed, oldest first. The work must then use [`JobRun::period`].
+    #[must_use]
+    #[doc(alias = "backfill")]
+    pub fn catch_up(mut self) -> Self {
+        self.catch_up = true;
+        self
+    }
+
+    /// Counts days and months in this time zone, such as `Europe/Helsinki`. By default, a job keeps the zone of the process
+    /// that has run it first.
+    #[must_use]
+    pub fn zone(mut self, name: impl Into<String>) -> Self {
+        self.zone = Some(name.into());
+        self
+    }
+
     /// Sets the delay between a failure and the next attempt by any process. Default: 30 seconds.
     #[must_use]
     pub fn retry_after(mut self, pause: Duration) -> Self {
@@ -153,11 +162,11 @@ impl PeriodicJob {
     }
 
     /// Sets how late [`PeriodicJob::run`] may start a period; a period not started by then is
-    /// skipped. By default, a period may start until the next one is due.
+    /// missed. By default, a period may start until the next one is due.
     #[must_use]
     #[doc(alias = "startingDeadlineSeconds")]
     pub fn start_within(mut self, limit: Duration) -> Self {
-        self.start_within = limit;
+        self.start_within = Some(limit);
         self
     }
 
@@ -188,26 +197,23 @@ impl PeriodicJob {
         W: Future<Output = Result<(), E>>,
         E: std::fmt::Display,
     {
-        let calendar = Calendar::following(every)?;
-        let clock = self.options.client().clock();
-        // Time until the next period, as of the last call to `due`.
-        let left = Mutex::new(LOOK);
-        let due = |last: Option<&JobStatus>| {
-            let now = calendar.period(&self.path, last, clock.wall())?;
-            *left.lock() = now.left;
-            Ok(Some(now).filter(|now| now.since <= self.start_within))
-        };
+        let mut call = self.call(Some(every), None)?;
+        (call.call.is_loop, call.call.start_within_ms) = (true, self.start_within.map(millis));
         loop {
-            match self.settle(&due, &mut work).await {
+            let turn = match self.pass(&mut call, &mut work).await {
                 Err(Error::Stopped { .. }) => return Ok(()),
-                settled => drop(settled?),
+                Err(error) => return Err(error),
+                Ok(Pass::Ran { .. }) => continue,
+                Ok(Pass::Idle(turn)) => turn,
+            };
+            if let Step::Early(_, Some(error)) | Step::Refused(error) = &turn.step {
+                tracing::warn!(path = self.path, %error, "cannot run the job yet");
             }
-            let pause = LOOK.min(*left.lock());
-            if self
-                .unless_shut_down(tokio::time::sleep(pause))
-                .await
-                .is_err()
-            {
+            let pause = match turn.step {
+                Step::Pause(pause) | Step::Early(pause, _) => pause,
+                _ => turn.left,
+            };
+            if self.sleep(pause).await.is_err() {
                 return Ok(());
             }
         }
@@ -216,127 +222,133 @@ impl PeriodicJob {
     /// Ensures that the period named `period` is done, and waits until it is. Returns `true` if
     /// this call did the work. Use it for custom calendars.
     ///
-    /// `work` must check [`JobRun::period`], because an earlier unfinished period is run first.
-    ///
-    /// Names are ordered with embedded numbers compared numerically (`2026-12-22`, `2026-W52`,
-    /// `17`). A period that sorts before the last one run counts as done.
+    /// Each name has its own outcome, so this also runs an earlier period that was missed or has failed. Numbers in names
+    /// are compared by value: `2026-W9` is `2026-W09`.
     ///
     /// Cancel safe: the work is dropped, and another process takes over.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`] on [shutdown](PeriodicJob::shutdown), or the errors of
-    /// [`PeriodicJob::run`].
+    /// [`Error::Stopped`] on [shutdown](PeriodicJob::shutdown), [`Error::UnknownPeriod`], [`Error::ClockSkew`], or the errors
+    /// of [`PeriodicJob::run`].
     pub async fn run_period<F, W, E>(&self, period: &str, mut work: F) -> Result<bool, Error>
     where
         F: FnMut(JobRun) -> W,
         W: Future<Output = Result<(), E>>,
         E: std::fmt::Display,
     {
-        if period.is_empty() {
-            let what = "the period name is empty: use a name such as 2026-12-22";
-            return Err(Error::InvalidArgument(what.to_owned()));
+        let (mut call, mut has_run, mut has_warned) =
+            (self.call(None, Some(period))?, false, false);
+        loop {
+            let turn = match self.pass(&mut call, &mut work).await? {
+                Pass::Idle(turn) => turn,
+                Pass::Ran {
+                    period: ran,
+                    is_done,
+                } => {
+                    has_run |= is_done;
+                    match (compare(&ran, period).is_eq(), is_done) {
+                        (true, true) if !self.catch_up => return Ok(true),
+                        (false, false) => call.skip(&ran),
+                        _ => {}
+                    }
+                    continue;
+                }
+            };
+            match turn.step {
+                Step::Refused(error) => return Err(error),
+                Step::Pause(pause) => self.sleep(pause).await?,
+                Step::Early(pause, skew) => {
+                    if let Some(error) = skew.filter(|_| !std::mem::replace(&mut has_warned, true))
+                    {
+                        tracing::warn!(path = self.path, %error, "waiting for the period to begin");
+                    }
+                    self.sleep(pause).await?;
+                }
+                _ => return Ok(has_run),
+            }
         }
-        let due = |_: Option<&JobStatus>| Ok(Some(Period::named(period.to_owned())));
-        let done = self.settle(&due, &mut work).await?;
-        Ok(done.is_some_and(|done| compare(&done, period).is_eq()))
     }
 
     /// Requests the job's lock, for a single attempt with [`PeriodicJob::begin`].
     pub fn acquire(&self) -> Acquire {
-        Acquire::new(&self.options, Role::Exclusive)
+        let client = self.options.client().for_jobs(true);
+        Acquire::new(&self.options.with_client(client), Role::Exclusive)
     }
 
     /// Begins one attempt at `period`, for a process that an external scheduler such as cron starts. Returns `None` if the
-    /// period is [covered](JobStatus::covers). End the attempt with [`JobRun::finish`].
+    /// period is done. End the attempt with [`JobRun::finish`].
     ///
     /// `lease` must come from [`PeriodicJob::acquire`]. Unlike [`PeriodicJob::run`], this neither waits for the retry
-    /// delay nor returns to an earlier, unfinished period.
+    /// delay nor returns to an earlier, unfinished period. It does wait for the pause after lost attempts.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidArgument`] if the period is empty or the lease is of another lock; the errors of [`JobRun::save`].
+    /// [`Error::InvalidArgument`] if the period is empty or the lease is of another lock; [`Error::UnknownPeriod`],
+    /// [`Error::ClockSkew`], [`Error::Stopped`]; the errors of [`JobRun::save`].
     pub async fn begin(&self, lease: &Lease, period: &str) -> Result<Option<JobRun>, Error> {
-        self.begin_period(lease, |_| Ok(Period::named(period.to_owned())))
-            .await
-    }
-
-    /// Like [`PeriodicJob::begin`], for the period of `calendar` that contains `time`. Not a stable API.
-    #[doc(hidden)]
-    pub async fn begin_at(
-        &self,
-        lease: &Lease,
-        calendar: &Calendar,
-        time: SystemTime,
-    ) -> Result<Option<JobRun>, Error> {
-        self.begin_period(lease, |last| calendar.period(&self.path, last, time))
-            .await
-    }
-
-    /// The period is named only under the lock, because the previous holder may have chosen the job's time zone.
-    async fn begin_period(
-        &self,
-        lease: &Lease,
-        period: impl FnOnce(Option<&JobStatus>) -> Result<Period, Error>,
-    ) -> Result<Option<JobRun>, Error> {
-        let (last, version) = self.read().await?;
-        let period = period(last.as_ref())?;
-        if period.name.is_empty() || lease.path() != self.options.line.path {
-            let what = format!(
-                "a run of {} needs a period name and a lease of the job's own lock",
-                self.path
-            );
+        let (path, mut call) = (self.path.clone(), JobCall::new(self, None, Some(period))?);
+        call.call.catch_up = false;
+        if lease.path() != self.options.line.path {
+            let what = format!("a run of {path} needs a lease of the job's own lock");
             return Err(Error::InvalidArgument(what));
         }
-        if last.as_ref().is_some_and(|last| last.covers(&period.name)) {
-            return Ok(None);
+        loop {
+            match self.logged(Box::pin(call.begin(lease)).await?).step {
+                Step::Run(run) => return Ok(Some(run)),
+                Step::Refused(error) | Step::Early(_, Some(error)) => return Err(error),
+                Step::Pause(pause) | Step::Early(pause, None) => {
+                    if lease.idle(tokio::time::sleep(pause)).await.is_none() {
+                        let reason = lease.stopping().await;
+                        return Err(Error::Stopped { path, reason });
+                    }
+                }
+                Step::Done | Step::NeedsLock => return Ok(None),
+            }
         }
-        let runner = (lease.identity(), lease.token().get());
-        let status = JobStatus::begin(last, &period, runner, self.options.client().clock().wall());
-        JobRun::begin(lease.clone(), &self.path, status, version)
-            .await
-            .map(Some)
     }
 
-    /// Reads the status of the latest run, or `None` if the job has never run.
+    /// Reads the status of the latest period that was started, or `None` if the job has never run.
     ///
     /// # Errors
     ///
     /// [`Error::OtherRecipe`], [`Error::Foreign`]; client errors.
     pub async fn status(&self) -> Result<Option<JobStatus>, Error> {
         match self.options.client().get(&self.path).await {
-            Ok((data, _)) => JobStatus::parse(&self.path, &data),
+            Ok((data, _)) => parse_latest(&self.path, &data),
             Err(error) if error.is(Reason::NoNode) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Runs attempts until no work is due. Returns the last period that this call completed, if
-    /// any.
-    async fn settle<F, W, E>(&self, due: &impl Due, work: &mut F) -> Result<Option<String>, Error>
+    fn call(&self, every: Option<Every>, name: Option<&str>) -> Result<JobCall, Error> {
+        let mut call = JobCall::new(self, every, name)?;
+        call.call.retry_after_ms = millis(self.retry_after);
+        Ok(call)
+    }
+
+    /// Makes one pass, and repeats it after an error that may not last.
+    async fn pass<F, W, E>(&self, call: &mut JobCall, work: &mut F) -> Result<Pass, Error>
     where
         F: FnMut(JobRun) -> W,
         W: Future<Output = Result<(), E>>,
         E: std::fmt::Display,
     {
-        let client = self.options.client();
-        let (mut retry, mut last_done) = (Retry::new(client), None);
+        let mut retry = Retry::new(self.options.client());
         loop {
-            let session = client.session();
-            match self.attempt(due, work).await {
-                Ok(Turn::Nothing) => return Ok(last_done),
-                Ok(Turn::Ran(done)) => {
-                    retry.reset();
-                    last_done = done.or(last_done);
-                }
-                Err(error) if self.may_pass(&error) => {
-                    tracing::warn!(path = self.path, %error, "job coordination failed, retrying");
-                    let waited = retry.wait_after_any(client, session, &error);
-                    if !self.unless_shut_down(waited).await? {
-                        return Err(error);
-                    }
-                }
-                Err(error) => return Err(error),
+            let session = call.client(false).session();
+            // The futures are boxed, because in debug builds their copies would overflow the caller's stack.
+            let error = match Box::pin(self.attempt(call, work)).await {
+                Err(error) if self.may_pass(&error) => error,
+                passed => return passed,
+            };
+            tracing::warn!(path = self.path, %error, "job coordination failed, retrying");
+            let client = call.client(false);
+            if !self
+                .unless_shut_down(retry.wait_after_any(&client, session, &error))
+                .await?
+            {
+                return Err(error);
             }
         }
     }
@@ -355,124 +367,80 @@ impl PeriodicJob {
         }
     }
 
-    async fn attempt<F, W, E>(&self, due: &impl Due, work: &mut F) -> Result<Turn, Error>
+    async fn attempt<F, W, E>(&self, call: &mut JobCall, work: &mut F) -> Result<Pass, Error>
     where
         F: FnMut(JobRun) -> W,
         W: Future<Output = Result<(), E>>,
         E: std::fmt::Display,
     {
-        let (last, _) = self.unless_shut_down(self.read()).await??;
-        if let Some(metrics) = &self.options.metrics
-            && let Some(done) = last.as_ref().and_then(|last| last.last_done.as_ref())
-        {
-            metrics.on_period_done(&self.path, &done.period, done.at);
+        let turn = self.logged(self.unless_shut_down(Box::pin(call.peek())).await??);
+        if !matches!(turn.step, Step::NeedsLock) {
+            return Ok(Pass::Idle(turn));
         }
-        let now = due(last.as_ref())?.map(|now| now.name);
-        if next(last.as_ref(), now.as_deref(), self.attempts).is_none() {
-            if let (Some(last), Some(now)) = (&last, &now)
-                && compare(now, &last.period).is_lt()
-            {
-                tracing::warn!(
-                    path = self.path,
-                    now,
-                    last = last.period,
-                    by = last.identity,
-                    "the last run was for a period in the future; check the clocks"
-                );
-            }
-            return Ok(Turn::Nothing);
-        }
-        let mut acquire = self.acquire();
+        let mut acquire = call.acquire();
         acquire.options.shutdown = Some(self.shutdown.clone());
-        let guard: Guard = self.unless_shut_down(acquire.into_future()).await??;
-        guard.run(|lease| self.hold(lease, due, work)).await?
-    }
-
-    /// Runs the work while the lock is held, if there is still something to do.
-    async fn hold<F, W, E>(&self, lease: Lease, due: &impl Due, work: &mut F) -> Result<Turn, Error>
-    where
-        F: FnMut(JobRun) -> W,
-        W: Future<Output = Result<(), E>>,
-        E: std::fmt::Display,
-    {
-        let clock = self.options.client().clock();
-        lease.suspend_progress(true);
-        let (last, version) = self.read().await?;
-        if let Some(last) = &last {
-            let pause = last.pause_left(self.retry_after, clock.wall());
-            let pause = lease.idle(tokio::time::sleep(pause));
-            if pause.await.is_none() {
-                return Ok(Turn::Ran(None));
+        let guard = self.unless_shut_down(acquire.into_future()).await??;
+        let (lease, mut ended) = (guard.lease().clone(), None);
+        let hold = async {
+            lease.suspend_progress(true);
+            let turn = self.logged(Box::pin(call.begin(&lease)).await?);
+            if let Step::Run(run) = &turn.step {
+                lease.suspend_progress(false);
+                tracing::info!(
+                    path = self.path,
+                    period = run.period(),
+                    attempt = run.attempt(),
+                    "job started"
+                );
+                // Convert the error to a string immediately, because it may not be `Send`.
+                let result = work(run.clone()).await.map_err(|error| error.to_string());
+                lease.tracker().on_returned();
+                ended = Some((run.clone(), result.is_ok(), run.returned(result)));
             }
-        }
-        let now = due(last.as_ref())?;
-        let name = next(
-            last.as_ref(),
-            now.as_ref().map(|it| &*it.name),
-            self.attempts,
-        );
-        let candidates = [now.clone(), last.as_ref().map(JobStatus::same_period)];
-        let Some(chosen) = (candidates.into_iter().flatten()).find(|it| Some(&*it.name) == name)
-        else {
-            return Ok(Turn::Nothing);
+            Ok::<_, Error>(turn)
         };
-        let period = chosen.name.clone();
-        if let Some(last) = &last
-            && last.is_given_up_for(&period)
-        {
-            tracing::error!(
-                path = self.path,
-                period = last.period,
-                attempts = last.attempt,
-                error = last.error,
-                "abandoning a failed period because a later one is due"
-            );
-        }
-        let runner = (lease.identity(), lease.token().get());
-        let status = JobStatus::begin(last, &chosen, runner, clock.wall());
-        let run = JobRun::begin(lease.clone(), &self.path, status, version).await?;
-        lease.suspend_progress(false);
-        tracing::info!(
-            path = self.path,
-            period,
-            attempt = run.attempt(),
-            "job started"
-        );
-        // Convert the error to a string immediately, because it may not be `Send`.
-        let done = work(run.clone()).await.map_err(|error| error.to_string());
-        let is_done = done.is_ok();
-        run.conclude(done).await?;
-        Ok(Turn::Ran(is_done.then_some(period)))
+        let held = lease.run(|| hold).await;
+        let Some((run, is_done, returned)) = ended else {
+            return conclude(vec![guard], held).await?.map(Pass::Idle);
+        };
+        run.join(&returned).await;
+        // A shutdown leaves the result as much time as the lease had. After that, the write continues in the background.
+        let given_up = async {
+            self.shutdown.cancelled().await;
+            lease.has_run_out().await;
+        };
+        let recorded = tokio::select! {
+            biased;
+            recorded = run.record(returned) => recorded,
+            () = given_up => return Err(self.stopped()),
+        };
+        // The record decides the result, even if the lock was lost meanwhile.
+        conclude(vec![guard], held).await.ok();
+        let period = run.period().to_owned();
+        recorded.map(|()| Pass::Ran { period, is_done })
     }
 
-    /// Returns the latest run and the record's version, creating the znode if it is missing.
-    async fn read(&self) -> Result<(Option<JobStatus>, i32), Error> {
-        let client = self.options.client();
-        loop {
-            match waiting::read(client, || client.get(&self.path)).await {
-                Ok((data, stat)) => {
-                    return Ok((JobStatus::parse(&self.path, &data)?, stat.version));
-                }
-                Err(error) if error.is(Reason::NoNode) => {}
-                Err(error) => return Err(error.into()),
-            }
-            claim_with_acl(
-                client,
-                &self.path,
-                Kind::PeriodicJob,
-                &self.options.line.acl,
-            )
-            .await?;
+    fn logged(&self, turn: Turn) -> Turn {
+        for warning in &turn.warnings {
+            tracing::warn!(path = self.path, "{warning}");
         }
+        turn
+    }
+
+    async fn sleep(&self, pause: Duration) -> Result<(), Error> {
+        let pause = tokio::time::sleep(pause.min(LOOK));
+        self.unless_shut_down(pause).await
+    }
+
+    fn stopped(&self) -> Error {
+        let (path, reason) = (self.path.clone(), StopReason::ShutDown);
+        Error::Stopped { path, reason }
     }
 
     async fn unless_shut_down<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
             biased;
-            () = self.shutdown.cancelled() => Err(Error::Stopped {
-                path: self.path.clone(),
-                reason: StopReason::ShutDown,
-            }),
+            () = self.shutdown.cancelled() => Err(self.stopped()),
             done = waiting => Ok(done),
         }
     }

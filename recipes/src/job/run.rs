@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_client::{Outcome, Reason, Stat};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::Mutex;
+use serde_json::Value;
+use tokio::sync::{Mutex, OwnedRwLockReadGuard};
 use tokio::time::Instant;
+use tracing::Instrument;
 
-use crate::job::status::JobStatus;
+use crate::job::call::{millis, runner};
+use crate::job::rules::record::{Outcome, Record};
+use crate::job::store::{Store, Stored};
 use crate::lock::guard::run::check_work;
 use crate::lock::layout::stop_reason::StopReason;
-use crate::shared::retry::Retry;
-use crate::shared::waiting;
 use crate::{Cause, Error, FencingToken, Lease};
 
 /// The context passed to the work of a [`PeriodicJob`](crate::PeriodicJob) for one run. Cheap to
@@ -21,23 +22,33 @@ use crate::{Cause, Error, FencingToken, Lease};
 #[derive(Clone, Debug)]
 pub struct JobRun {
     lease: Lease,
-    path: Arc<str>,
-    /// The job's status at the start of this run.
-    begun: Arc<JobStatus>,
-    began: Instant,
-    written: Arc<Mutex<Written>>,
+    begun: Arc<Begun>,
+    /// The job's record as this run last read or wrote it.
+    stored: Arc<Mutex<Stored>>,
     /// The task that runs the closure, which sees the errors of its own steps.
     task: Option<tokio::task::Id>,
     /// Set when the stop signal drops a step that runs in a spawned task.
     has_dropped_step: Arc<AtomicBool>,
 }
 
-/// The job record as this run last wrote it.
+/// The facts at the start of a run.
 #[derive(Debug)]
-struct Written {
-    status: JobStatus,
-    /// The version of the znode that the next write replaces.
-    version: i32,
+struct Begun {
+    store: Store,
+    period: String,
+    attempt: u32,
+    progress: Option<Value>,
+    at: Instant,
+    /// The servers' time at which the holder's znode was created.
+    created_ms: i64,
+}
+
+/// The result of work that has returned. The lock stays taken while this exists.
+pub(crate) struct Returned {
+    result: Result<(), String>,
+    /// The cause of the stop signal that had come by then.
+    cause: Option<Cause>,
+    _delay: Option<OwnedRwLockReadGuard<()>>,
 }
 
 impl AsRef<Lease> for JobRun {
@@ -47,27 +58,36 @@ impl AsRef<Lease> for JobRun {
 }
 
 impl JobRun {
-    /// Starts a run and writes it to the job record.
-    pub(crate) async fn begin(
-        lease: Lease,
-        path: &str,
-        status: JobStatus,
-        version: i32,
-    ) -> Result<Self, Error> {
-        let begun = Arc::new(status.clone());
-        let written = Arc::new(Mutex::new(Written { status, version }));
-        let path = path.into();
-        let run = Self {
-            lease,
-            path,
-            begun,
-            began: Instant::now(),
-            written,
+    /// Creates the context of an attempt that `stored` has recorded.
+    pub(super) fn new(
+        lease: &Lease,
+        store: Store,
+        stored: Stored,
+        (period, attempt): (String, u32),
+        created_ms: i64,
+    ) -> Self {
+        let (record, token) = (&stored.record, lease.token().get());
+        // A checkpoint that is too large for the history is only in the latest run.
+        let latest = record.latest.as_ref().filter(|it| it.token == token);
+        let entry = record.history.as_ref().and_then(|it| it.attempt(token));
+        let progress = latest
+            .map(|it| &it.progress)
+            .or(entry.map(|it| &it.progress));
+        let (progress, at) = (progress.cloned().flatten(), Instant::now());
+        Self {
+            lease: lease.clone(),
+            begun: Arc::new(Begun {
+                store,
+                period,
+                attempt,
+                progress,
+                at,
+                created_ms,
+            }),
+            stored: Arc::new(Mutex::new(stored)),
             task: tokio::task::try_id(),
             has_dropped_step: Arc::default(),
-        };
-        run.write(|_| {}).await?;
-        Ok(run)
+        }
     }
 
     /// Returns the name of the period to process. This may be an earlier, unfinished period rather
@@ -102,7 +122,7 @@ impl JobRun {
     pub fn progress<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
         let read = self.begun.progress.clone().map(serde_json::from_value);
         read.transpose().map_err(|error| Error::Foreign {
-            path: self.path.to_string(),
+            path: self.path().to_owned(),
             found: format!("unreadable progress ({error})"),
             wanted: "the progress type of this job",
         })
@@ -122,10 +142,31 @@ impl JobRun {
     /// errors.
     pub async fn save<T: Serialize + ?Sized>(&self, progress: &T) -> Result<(), Error> {
         let progress = serde_json::to_value(progress).map_err(|error| Error::Unwritable {
-            path: self.path.to_string(),
+            path: self.path().to_owned(),
             what: error.to_string(),
         })?;
-        self.write(|status| status.progress = Some(progress)).await
+        let (lease, mut stored) = (&self.lease, self.stored.lock().await);
+        let (token, progress) = (
+            lease.token().get(),
+            Some(&progress).filter(|it| !it.is_null()),
+        );
+        let mut is_changed = false;
+        let save = |record: &mut Record| {
+            let before = record.clone();
+            let is_running = record.save(token, progress);
+            is_changed |= *record != before;
+            is_running
+        };
+        let is_running = self
+            .begun
+            .store
+            .update(&mut stored, Some(lease), save)
+            .await?;
+        // A checkpoint that is already stored still tells a runner that it has lost the job.
+        if is_running && (is_changed || lease.is_held()) {
+            return Ok(());
+        }
+        Err(self.lost())
     }
 
     /// Runs one step of the work, dropping it if the run is signalled to stop. A completed step counts as
@@ -155,103 +196,125 @@ impl JobRun {
     ///
     /// # Errors
     ///
-    /// [`Error::Lost`] if `result` is `Ok` but a task of the lease was dropped, so that the period is not done; the errors
-    /// of [`JobRun::save`].
+    /// [`Error::Lost`] if `result` is `Ok` but a task of the lease was dropped, or another attempt at the period has begun;
+    /// client errors.
+    ///
+    /// In an outage, this waits until the result is recorded. If the future is dropped, the write continues in the background.
     pub async fn finish(&self, result: Result<(), String>) -> Result<(), Error> {
-        self.record(result, self.was_told()).await
+        self.record(self.returned(result)).await
     }
 
-    /// Records the result of the closure of a `run` method, once the tasks that it has spawned have ended too.
-    pub(crate) async fn conclude(&self, result: Result<(), String>) -> Result<(), Error> {
-        let (lease, was_told) = (&self.lease, self.was_told());
-        lease.tracker().on_returned();
-        if let Err(error) = &result {
+    /// Notes that the work has returned. This must happen before its part of the lease ends.
+    pub(super) fn returned(&self, result: Result<(), String>) -> Returned {
+        let delay = self.lease.delay_release();
+        // Check the clock now: the lease's monitoring task may not have noticed a deadline yet.
+        self.lease.look();
+        Returned {
+            result,
+            cause: self.lease.cause(),
+            _delay: delay,
+        }
+    }
+
+    /// Waits for the tasks that the closure of a `run` method has spawned.
+    pub(super) async fn join(&self, returned: &Returned) {
+        let lease = &self.lease;
+        if let Err(error) = &returned.result {
             lease.relinquish_as(Cause::Failed, error);
         }
         lease.stop(StopReason::Released);
         lease.join().await;
-        if result.is_ok() && self.has_dropped_step.load(Ordering::SeqCst) {
+        if returned.result.is_ok() && self.has_dropped_step.load(Ordering::SeqCst) {
             // This is also how a helper task ends. Failing the period would repeat work that is complete.
             tracing::warn!(
-                path = &*self.path,
+                path = self.path(),
                 "the work has returned Ok, but the stop signal dropped a step of a spawned task; await tasks that must \
                  finish and return their errors, and let helpers wait with Lease::idle"
             );
         }
-        self.record(result, was_told).await
     }
 
-    /// Returns true if the run was signalled to stop, other than for its own failure.
-    fn was_told(&self) -> bool {
-        // Check the clock now: the lease's monitoring task may not have noticed a deadline yet.
-        self.lease.look();
-        !matches!(
-            self.lease.cause(),
-            None | Some(Cause::Failed | Cause::Killed)
-        )
-    }
-
-    async fn record(&self, result: Result<(), String>, was_told: bool) -> Result<(), Error> {
-        let (lease, path, period) = (&self.lease, &*self.path, self.period());
-        let checked = result.as_ref().map_or(Ok(()), |()| check_work(lease));
-        let error = result
+    /// Records the outcome in a task of its own, which outlasts an outage, the session and the caller.
+    pub(super) fn record(
+        &self,
+        returned: Returned,
+    ) -> impl Future<Output = Result<(), Error>> + use<> {
+        let (lease, path, period) = (&self.lease, self.path(), self.period());
+        lease.suspend_progress(true);
+        // Work that has outlived the lock is finished all the same.
+        let is_finished = returned.result.is_err() || lease.tracker().is_finished();
+        let checked = if is_finished {
+            Ok(())
+        } else {
+            check_work(lease)
+        };
+        let error = returned
+            .result
+            .clone()
             .err()
             .or(checked.as_ref().err().map(Error::to_string));
-        let took = self.began.elapsed();
-        self.write(|status| status.end(error.as_ref(), was_told, took))
-            .await?;
-        match error {
-            None => tracing::info!(path, period, ?took, "job finished"),
-            Some(error) if was_told => tracing::info!(path, period, error, "job stopped"),
-            Some(error) => {
+        let took = self.begun.at.elapsed();
+        let outcome = match (error, returned.cause) {
+            (None, _) => Some(Outcome::Done),
+            (Some(error), None | Some(Cause::Failed | Cause::Killed)) => {
                 tracing::warn!(path, period, error, "job failed");
-                lease.relinquish_as(Cause::Failed, error);
+                lease.relinquish_as(Cause::Failed, &error);
+                Some(Outcome::Failed(error))
             }
+            (Some(error), Some(cause)) => {
+                tracing::info!(path, period, error, "job stopped");
+                // Without an outcome, the next runner counts the attempt as lost.
+                (!matches!(cause, Cause::Unconfirmed | Cause::NoProgress))
+                    .then_some(Outcome::Stopped)
+            }
+        };
+        let (run, lost, unfinished) = (self.clone(), self.lost(), lease.client().unfinished());
+        let write = async move {
+            let _kept = (returned, unfinished);
+            let Some(outcome) = outcome else {
+                return Ok(());
+            };
+            let (runner, mut stored) = (
+                runner(&run.lease, run.begun.created_ms),
+                run.stored.lock().await,
+            );
+            let finish =
+                |record: &mut Record| record.finish(run.period(), &runner, &outcome, millis(took));
+            if !run.begun.store.update(&mut stored, None, finish).await? {
+                return Err(run.lost());
+            }
+            if outcome == Outcome::Done {
+                tracing::info!(
+                    path = run.path(),
+                    period = run.period(),
+                    ?took,
+                    "job finished"
+                );
+            }
+            Ok(())
+        };
+        let _runtime = lease.client().runtime().enter();
+        let written = lease.client().process().spawn(write.in_current_span());
+        async move { written.await.unwrap_or(Err(lost)).and(checked) }
+    }
+
+    fn path(&self) -> &str {
+        &self.begun.store.path
+    }
+
+    fn lost(&self) -> Error {
+        let (path, reason) = (
+            self.path().to_owned(),
+            self.lease.over().filter(StopReason::is_loss),
+        );
+        Error::Lost {
+            path,
+            reason: reason.unwrap_or(StopReason::NodeDeleted),
         }
-        checked
     }
 
     fn stopped(&self, reason: StopReason) -> Error {
-        let path = self.path.to_string();
+        let path = self.path().to_owned();
         Error::Stopped { path, reason }
-    }
-
-    /// Updates the job record, provided that this runner still holds the job.
-    pub(crate) async fn write(&self, change: impl FnOnce(&mut JobStatus)) -> Result<(), Error> {
-        let client = self.lease.client();
-        let mut written = self.written.lock().await;
-        let mut status = written.status.clone();
-        change(&mut status);
-        let data = status.encode(&self.path)?;
-        let mut retry = Retry::new(client);
-        loop {
-            let set = self.lease.transaction().set(&self.path, &data);
-            match set.if_version(written.version).await {
-                Ok(committed) => {
-                    written.version = committed.set(1).map_or(0, |stat| stat.version);
-                    written.status = status;
-                    return Ok(());
-                }
-                Err(error) if error.target().index() == Some(0) && error.is(Reason::NoNode) => {
-                    return Err(Error::Lost {
-                        path: self.path.to_string(),
-                        reason: StopReason::NodeDeleted,
-                    });
-                }
-                Err(error) if error.is(Reason::BadVersion) => {}
-                Err(error) if error.is_retryable() || error.outcome() == Outcome::Unknown => {
-                    retry.pause_if_refused(&error).await;
-                }
-                Err(error) => return Err(error.into()),
-            }
-            // Either the write was applied and its response lost, or the record was edited
-            // manually.
-            let (found, stat): (_, Stat) = waiting::read(client, || client.get(&self.path)).await?;
-            written.version = stat.version;
-            if *found == *data {
-                written.status = status;
-                return Ok(());
-            }
-        }
     }
 }

@@ -69,6 +69,13 @@ impl Options {
         }
     }
 
+    /// Returns these options for another session.
+    pub(crate) fn with_client(&self, client: Client) -> Self {
+        let mut options = self.clone();
+        options.line.client = client;
+        options
+    }
+
     pub(crate) fn client(&self) -> &Client {
         &self.line.client
     }

@@ -174,15 +174,8 @@ async fn next_runner_resumes_after_a_partition_and_late_runners_do_nothing() {
         let late = held.lock().take().unwrap();
         assert!(soon("a refusal", late.save(&19)).await.is_err());
         drop(running);
-        // No runner repeats the job, for the same period or with a clock that is a day behind.
-        let address = ensemble.connect_string();
-        for time in ["2026-12-22T02:00:00Z", "2026-12-21T02:00:00Z"] {
-            let client = connect_at(&address, time).await;
-            let job = PeriodicJob::new(&client, PATH);
-            let nothing = |_| async { Err::<(), _>("it was done") };
-            let again = job.run_period(&time[..10], nothing).await;
-            assert!(!again.unwrap());
-        }
+        let nothing = |_| async { Err::<(), _>("it was done") };
+        assert!(!second.run_period("2026-12-22", nothing).await.unwrap());
         let status = second.status().await.unwrap().unwrap();
         assert_eq!(
             (status.state, &*status.identity),
@@ -255,8 +248,17 @@ async fn runner_resumes_in_a_new_session_after_expiry() {
                 job.run_period("1", work).await
             }
         });
-        saved(&connect(&server).await, 7).await;
-        server.expire(client.session().unwrap()).await.unwrap();
+        let observer = connect(&server).await;
+        saved(&observer, 7).await;
+        let holder = &crate::setup::names(&observer, &format!("{PATH}/lock")).await[0];
+        let holder = observer
+            .exists(&format!("{PATH}/lock/{holder}"))
+            .await
+            .unwrap();
+        server
+            .expire(holder.unwrap().ephemeral_owner)
+            .await
+            .unwrap();
         assert!(soon("the rest", running).await.unwrap().unwrap());
         assert_eq!(*parts.lock(), (0..PARTS).collect::<Vec<_>>());
     })
@@ -323,7 +325,8 @@ async fn missed_period_is_run_late_or_skipped_according_to_start_within() {
 async fn failed_job_is_retried_by_another_runner_and_its_error_is_recorded() {
     within(async {
         let (server, client) = start().await;
-        let pause = Duration::from_millis(300);
+        // The host that has failed waits twice as long.
+        let pause = Duration::from_secs(1);
         let other = connect(&server).await;
         let failing = PeriodicJob::new(&client, PATH)
             .identity("a")
@@ -369,10 +372,10 @@ async fn failed_job_is_retried_by_another_runner_and_its_error_is_recorded() {
         let done = works.status().await.unwrap().unwrap();
         assert_eq!((done.state, done.error), (JobState::Done, None));
         assert!(done.seconds.is_some());
-        // Clearing the record manually makes the period run again.
+        // Release 0.6 advises clearing the record, which must not repeat the period.
         client.set(PATH, b"").await.unwrap();
         let again = works.run_period("2026-W9", async |_| Ok::<_, Error>(()));
-        assert!(again.await.unwrap());
+        assert!(!again.await.unwrap());
     })
     .await;
 }
@@ -436,7 +439,7 @@ async fn unreadable_record_is_an_error_and_does_not_rerun_the_job() {
 }
 
 #[tokio::test]
-async fn a_daily_job_follows_the_zone_in_its_record_but_never_chooses_one() {
+async fn a_daily_job_follows_the_zone_in_its_record_or_the_one_that_it_names() {
     let (server, client) = start().await;
     // It is 2026-12-24 in Tokyo.
     let now = humantime::parse_rfc3339("2026-12-23T20:00:00Z").unwrap();
@@ -447,10 +450,13 @@ async fn a_daily_job_follows_the_zone_in_its_record_but_never_chooses_one() {
     client.create("/zoned", record).await.unwrap();
     for (path, period, zone) in [
         ("/zoned", "2026-12-24", Some("Asia/Tokyo")),
-        ("/new", "2026-12-23", None),
+        ("/new", "2026-12-24", Some("Pacific/Kiritimati")),
     ] {
         let shutdown = CancellationToken::new();
-        let job = PeriodicJob::new(&runner, path).shutdown(shutdown.clone());
+        let mut job = PeriodicJob::new(&runner, path).shutdown(shutdown.clone());
+        if path == "/new" {
+            job = job.zone("Pacific/Kiritimati");
+        }
         let work = |_| async {
             shutdown.cancel();
             Ok::<_, Error>(())

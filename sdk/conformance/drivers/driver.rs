@@ -90,7 +90,7 @@ async fn take(lock: Mutex, wait_ms: i64) -> Result<(), Error> {
     request.run(|_| async {}).await
 }
 
-/// Makes one attempt at the current period. Returns false if that is covered.
+/// Makes one attempt at the current period. Returns false if that is done.
 async fn run_once(
     job: PeriodicJob,
     seconds: u64,

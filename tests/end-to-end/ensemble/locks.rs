@@ -373,12 +373,19 @@ fn a_period_that_was_interrupted_or_cannot_run_is_not_a_success() {
     assert_eq!(holder.line(), "ready");
     send_signal(holder.0.id(), Signal::TERM).unwrap();
     assert_eq!(holder.0.wait().unwrap().code(), Some(123));
-    // This period began in 1970.
-    let earlier = scene.run(
-        1,
-        &["lock", "/job", "--every", "36500d", "--", "echo", "ran"],
-    );
-    assert_eq!((earlier.code, &*earlier.stdout), (Some(125), ""));
+    let early = [
+        "lock",
+        "/job",
+        "--every",
+        "1d",
+        "--period",
+        "2999-01-01",
+        "--",
+        "echo",
+        "ran",
+    ];
+    let early = scene.run(1, &early);
+    assert_eq!((early.code, &*early.stdout), (Some(125), ""));
 }
 
 #[test]

@@ -16,13 +16,14 @@ use crate::online::verb::*;
          quorate lock /jobs/backup -- backup.sh --full\n  \
          quorate lock /jobs/backup --wait 0 -- backup.sh    fail if the lock is held\n  \
          quorate lock /jobs/report --every 1d -- report.sh  from cron on every host: run once a day\n  \
+         quorate lock /jobs/report --every 1d --period 2026-12-22 -- report.sh\n  \
          quorate lock /orders/17 --delete-when-idle -- ship.sh 17\n  \
          quorate lock /limits/downloads --limit 3 -- wget https://example.org/file\n\n\
          With --every, the command runs only if no host has completed the current period, and otherwise quorate exits \
          with 0. Exit code 0 of the command completes the period; after any other, the next invocation tries again. The \
-         command also receives QUORATE_PERIOD, such as 2026-12-22, and QUORATE_ATTEMPT. 'quorate get PATH' shows the latest \
-         run. A new job counts days and months in the time zone of CRON_TZ, TZ or the system, and all hosts then follow \
-         that zone. Shorter periods are counted in UTC. An invocation waits for the servers and the lock until its period ends.\n\n\
+         command also receives QUORATE_PERIOD, such as 2026-12-22, and QUORATE_ATTEMPT. A period that no host has started \
+         in time is reported as missed, and runs only with --period or --catch-up. An invocation waits for the servers and \
+         the lock until its period ends.\n\n\
          As with flock, background processes keep the lock until they exit. quorate waits for them, and names them after \
          --grace. A daemon that has closed its inherited descriptors and called setsid keeps running without the lock.\n\n\
          {PROMISES}\n\n\
@@ -43,22 +44,17 @@ pub(crate) struct Hold {
     /// Create PATH as a container, which is deleted when the lock is idle; not for a lock that kazoo shares
     #[arg(long, conflicts_with_all = ["limit", "every", "lock_delay"])]
     delete_when_idle: bool,
-    /// Run the command at most once successfully per period of this length, such as 1h, 1d or 1month
-    #[arg(long, value_name = "TIME", value_parser = period::Length::parse, requires = "COMMAND", conflicts_with_all = ["limit", "naming"])]
-    every: Option<period::Length>,
-    /// Count periods in UTC, and begin each this much later, such as 2h for days that begin at 02:00 UTC
-    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, requires = "every")]
-    offset: Option<Duration>,
+    #[command(flatten)]
+    job: period::Job,
 }
 
 pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
-    given.options.check()?;
+    let mut options = given.options.clone();
+    options.period = given.job.length();
+    options.check()?;
     let (limit, delete_when_idle) = (given.limit, given.delete_when_idle);
     // Before any waiting, which could last into the next period.
-    let period = given
-        .every
-        .map(|length| period::Invocation::now(length, given.offset))
-        .transpose()?;
+    let period = given.job.invocation()?;
     let naming = match given.naming.as_deref() {
         None => Naming::default(),
         Some("kazoo") => Naming::Kazoo,
@@ -67,8 +63,6 @@ pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
     };
     cli.ending.takes_its_time();
     let cli = cli.clone();
-    let mut options = given.options.clone();
-    options.period = given.every.map(|it| it.duration);
     Turns::run(&given.path, &options, |mut turns| async move {
         let client = match turns.connect(&cli).await? {
             Waited::Granted(client) => client,
@@ -76,7 +70,7 @@ pub(crate) async fn run(cli: &Cli, given: &Hold) -> Result<Exit, Failure> {
         };
         let lock = Lock::new(&client, &turns, limit, naming, delete_when_idle);
         let done = match &period {
-            Some(period) => period::attempt(&cli, &client, period, &mut turns).await,
+            Some(period) => period::run(&cli, &client, period, &mut turns).await,
             None => in_turn(&cli, &client, &lock, &mut turns).await,
         };
         turns.give_back(client.close()).await;

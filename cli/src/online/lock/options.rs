@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_client::OnExpiry;
+use quorate_recipes::internal::LONG_LEASE_FROM;
 
 use super::guard::Background;
 use super::health::Check;
@@ -19,7 +20,7 @@ pub(super) const EXIT_CODES: &str = "Exit codes:\n  \
     or the command exited with 0, but the lock may have been lost before that,\n       \
     or its background processes were stopped without --stop-background\n  \
     124  still taken after --wait, or when the period of --every ended\n  \
-    125  quorate failed before the command ran, as in an outage, or its caller holds the lock\n  \
+    125  quorate failed before the command ran, as in an outage or with a wrong clock, or its caller holds the lock\n  \
     126  the command is not executable\n  \
     127  the command was not found";
 
@@ -73,8 +74,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "0s")]
     pub(super) lock_delay: Duration,
     /// Session timeout, which bounds failover if this machine dies; the servers may negotiate another value
-    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "10s")]
-    session_timeout: Duration,
+    /// [default: 10s, or 40s for a job whose period is a minute or more]
+    #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
+    session_timeout: Option<Duration>,
     /// Do not move to another server early when the current one stops responding; the command is then stopped
     #[arg(long)]
     stay_on_silent_server: bool,
@@ -90,6 +92,7 @@ pub(crate) struct Options {
 
 /// The time for connecting if `--wait` is shorter. It covers a silent server and an election.
 pub(super) const CONNECT_MIN: Duration = Duration::from_secs(10);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Options {
     /// Rejects a command that cannot be run, before waiting for the lock.
@@ -107,7 +110,8 @@ impl Options {
                 125,
                 "--wait-for-background needs Linux: end the script with 'wait' instead".to_owned(),
             ),
-            Some(program) if !exists(program) => {
+            // A job records that as a failed attempt.
+            Some(program) if self.period.is_none() && !exists(program) => {
                 refused(127, format!("command not found: {}", program.display()))
             }
             _ => Ok(()),
@@ -140,9 +144,12 @@ impl Options {
         let limits = patience.into_iter().chain(cli.options.given_timeout());
         let timeout = limits.min().unwrap_or(cli.options.timeout);
         let connected = cli.options.connect(|builder| {
+            let builder = match (self.session_timeout, self.period) {
+                (None, Some(period)) if period >= LONG_LEASE_FROM => builder.job_session(),
+                (given, _) => builder.session_timeout(given.unwrap_or(SESSION_TIMEOUT)),
+            };
             builder
                 .connect_timeout(timeout)
-                .session_timeout(self.session_timeout)
                 .on_expiry(OnExpiry::NewSession)
                 .keep_lease(true)
                 .leave_silent_server(!self.stay_on_silent_server)

@@ -29,7 +29,8 @@ pub(super) struct Turns {
     pub(super) path: String,
     pub(super) options: Options,
     pub(super) signals: Signals,
-    /// The deadline for the first acquisition.
+    began: Instant,
+    /// The deadline for the next acquisition.
     until: Option<Instant>,
     /// The deadline for exiting, whether or not a server responds.
     gives_up: Option<Instant>,
@@ -39,6 +40,8 @@ pub(super) struct Turns {
     ticket_file: Option<TicketFile>,
     /// Another turn follows one that was stopped, unless a signal ends this process.
     pub(super) rejoins: bool,
+    /// The last command has exited with 0, and has seen no signal to end.
+    pub(super) has_finished: bool,
 }
 
 /// How a turn has ended.
@@ -82,11 +85,13 @@ impl Turns {
         let stop = CancellationToken::new();
         let _dropped = stop.clone().drop_guard();
         let turns = Self {
+            began: Instant::now(),
             until: options.wait.map(|wait| Instant::now() + wait),
             gives_up: None,
             health: Health::start(&options.health, path),
             ticket_file: None,
             rejoins: false,
+            has_finished: false,
             path: path.to_owned(),
             options: options.clone(),
             signals,
@@ -105,11 +110,10 @@ impl Turns {
 
     /// Opens the session that the turns use.
     pub(super) async fn connect(&mut self, cli: &Cli) -> Result<Waited<Client>, Failure> {
-        let client = tokio::select! {
-            biased;
-            signal = self.signals.next() => return Ok(Waited::Interrupted(ended_by(signal))),
-            () = self.stop.cancelled() => return Ok(Waited::Interrupted(Exit::Other)),
-            connected = self.options.connect(cli) => connected?,
+        let options = self.options.clone();
+        let client = match self.unless_interrupted(options.connect(cli)).await {
+            Waited::Granted(connected) => connected?,
+            Waited::Interrupted(exit) => return Ok(Waited::Interrupted(exit)),
         };
         let is_nested = tokio::select! {
             biased;
@@ -143,14 +147,34 @@ impl Turns {
         Ok(Waited::Granted(client))
     }
 
-    /// Ends the wait for the first turn after `limit`, unless `--wait` ends it earlier. Returns true if `limit` applies.
-    pub(super) fn wait_at_most(&mut self, limit: Duration) -> bool {
-        let until = Instant::now() + limit;
-        let is_earlier = self.until.is_none_or(|it| until < it);
-        if is_earlier {
-            self.until = Some(until);
+    /// Ends the wait for the next turn after `limit`.
+    pub(super) fn wait_at_most(&mut self, limit: Duration) {
+        self.until = Some(Instant::now() + limit);
+    }
+
+    /// Awaits `work`, unless a signal or a cancellation comes first.
+    pub(super) async fn unless_interrupted<T>(
+        &mut self,
+        work: impl Future<Output = T>,
+    ) -> Waited<T> {
+        tokio::select! {
+            biased;
+            signal = self.signals.next() => Waited::Interrupted(ended_by(signal)),
+            () = self.stop.cancelled() => Waited::Interrupted(Exit::Other),
+            done = work => Waited::Granted(done),
         }
-        is_earlier
+    }
+
+    /// Returns what is left of `--wait`.
+    pub(super) fn wait_left(&self) -> Option<Duration> {
+        self.options
+            .wait
+            .map(|it| it.saturating_sub(self.began.elapsed()))
+    }
+
+    /// Keeps [`Self::give_back`] from waiting any longer for a server.
+    pub(super) fn give_up(&mut self) {
+        self.gives_up = Some(Instant::now() + PAUSE);
     }
 
     /// Starts a guard if there is a command to run.
@@ -330,6 +354,10 @@ impl Turns {
         );
         let ended = guard.run(task, lease, &mut self.signals, &self.stop);
         let ended = while_healthy(&self.health, lease, ended).await;
+        let is_undisturbed = !ended.was_told && self.signals.ended_by.is_none();
+        self.has_finished = ended.code == 0
+            && !ended.is_incomplete
+            && (is_undisturbed || ended.has_ignored_signals);
         if !ended.was_told || self.stop.is_cancelled() {
             // The reason is recorded in the lock's history.
             match (self.signals.ended_by, ended.code) {
@@ -359,6 +387,10 @@ impl Turns {
                 0 if ended.is_incomplete => LOST,
                 code => Exit::Command(code),
             });
+        }
+        // A job's finished work counts, even if the lock has not outlasted it.
+        if self.has_finished && self.options.period.is_some() {
+            return Ended::ByItself(Exit::Command(0));
         }
         // Check the lease clock now: its monitoring task may not have noticed the expiry yet.
         lease.is_held();

@@ -106,6 +106,7 @@ impl Guard {
             identity: place.identity.clone(),
             session: place.session,
             token: grant.token,
+            joined: place.joined,
             schedule,
             end,
             progress_deadline: options.progress_deadline,

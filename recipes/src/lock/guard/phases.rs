@@ -31,6 +31,7 @@ impl Watch {
         self.stop_work(&reason, &mut monitor).await;
         let ended = self.end_lease(&reason).await;
         self.drain(&mut order, orders).await;
+        self.lease.release_delays_ended().await;
         self.count(|metrics| metrics.on_ended(self.lease.path(), &ended, self.since.elapsed()));
         if ended.is_loss() {
             self.finish_loss(order, orders, &ended).await;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::MutexGuard;
 use quorate_client::LeaseInstant;
+use tokio::sync::OwnedRwLockReadGuard;
 use tokio::sync::futures::Notified;
 
 use crate::lock::lease::handle::Lease;
@@ -65,6 +66,17 @@ impl Lease {
     pub(crate) fn leave(&self) {
         self.inner.state.lock().owner = Owner::Gone;
         self.tracker().on_returned();
+    }
+
+    /// Keeps the lock taken until the result is dropped, for as long as the session lasts. This is not work, so it cannot
+    /// overrun. Returns `None` if the release is already in progress.
+    pub(crate) fn delay_release(&self) -> Option<OwnedRwLockReadGuard<()>> {
+        Arc::clone(&self.inner.release_delays).try_read_owned().ok()
+    }
+
+    /// Waits until nothing [delays the release](Self::delay_release).
+    pub(crate) async fn release_delays_ended(&self) {
+        drop(self.inner.release_delays.write().await);
     }
 
     pub(crate) fn tracker(&self) -> MutexGuard<'_, Tracker> {

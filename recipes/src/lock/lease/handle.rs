@@ -45,6 +45,8 @@ pub(super) struct Inner {
     pub(super) identity: String,
     pub(super) session: SessionId,
     pub(super) token: FencingToken,
+    /// When the creation of the holder's znode was confirmed.
+    pub(super) joined: LeaseInstant,
     pub(super) schedule: Schedule,
     pub(super) overrun: Overrun,
     pub(super) cancelled_work_hold: Option<Duration>,
@@ -64,6 +66,8 @@ pub(super) struct Inner {
     pub(super) handing_over: Arc<tokio::sync::Mutex<()>>,
     /// The last request to hand over that was read.
     pub(super) transfer: tokio::sync::watch::Sender<Option<Transfer>>,
+    /// Each reader keeps the holder's znode from being deleted, even after the lease has ended.
+    pub(super) release_delays: Arc<tokio::sync::RwLock<()>>,
     /// The holder's znode is given back, or seen to in the background.
     pub(super) gone: CancellationToken,
     /// Closing the client no longer waits for this lease.
@@ -100,6 +104,7 @@ pub(crate) struct Granted {
     pub(crate) identity: String,
     pub(crate) session: SessionId,
     pub(crate) token: FencingToken,
+    pub(crate) joined: LeaseInstant,
     pub(crate) schedule: Schedule,
     pub(crate) end: LeaseInstant,
     pub(crate) progress_deadline: Option<Duration>,
@@ -126,6 +131,7 @@ impl Lease {
                 identity: granted.identity,
                 session: granted.session,
                 token: granted.token,
+                joined: granted.joined,
                 schedule: granted.schedule,
                 overrun: granted.overrun,
                 cancelled_work_hold: granted.cancelled_work_hold,
@@ -139,6 +145,7 @@ impl Lease {
                 hold_off: Mutex::default(),
                 handing_over: Arc::default(),
                 transfer: tokio::sync::watch::Sender::default(),
+                release_delays: Arc::default(),
                 gone: CancellationToken::new(),
                 close_delay_ended: CancellationToken::new(),
                 group: OnceLock::new(),
@@ -152,6 +159,12 @@ impl Lease {
 
     pub(crate) fn companion(&self) -> Option<&str> {
         self.inner.companion.as_deref()
+    }
+
+    /// Returns the time since the holder's znode was created, or slightly less.
+    pub(crate) fn age(&self) -> Duration {
+        let now = self.inner.client.clock().lease_now();
+        now.since(self.inner.joined)
     }
 
     pub(crate) fn overrun(&self) -> Overrun {

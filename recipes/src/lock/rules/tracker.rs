@@ -72,6 +72,8 @@ pub(crate) struct Tracker {
     last_id: u64,
     /// A part outlived the lock, or a task was interrupted, for this reason.
     incomplete: Option<StopReason>,
+    /// A task was dropped, or a thread not started, because the lease had ended.
+    was_interrupted: bool,
     /// The work has returned, so it can no longer learn from a `JoinHandle` that a task has panicked.
     has_returned: bool,
     has_panicked: bool,
@@ -119,6 +121,7 @@ impl Tracker {
         let is_unobserved = matches!(kind, Kind::Task | Kind::Thread);
         let is_interrupted = is_unobserved && ending == Ending::Interrupted;
         let interruption = at.over.as_ref().filter(|_| is_interrupted);
+        self.was_interrupted |= interruption.is_some();
         let earlier = self.incomplete.take();
         self.incomplete = at.loss.clone().or(earlier).or(interruption.cloned());
         self.has_panicked |= self.has_returned && is_unobserved && ending == Ending::Panicked;
@@ -160,6 +163,11 @@ impl Tracker {
 
     pub(crate) fn incomplete(&self) -> Option<StopReason> {
         self.incomplete.clone()
+    }
+
+    /// Returns true if every part has run to its end, although that may have been after the lock was lost.
+    pub(crate) fn is_finished(&self) -> bool {
+        !self.was_interrupted && !self.has_panicked
     }
 
     pub(crate) fn on_returned(&mut self) {

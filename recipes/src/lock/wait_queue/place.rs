@@ -2,7 +2,7 @@
 
 use quorate_client::operation::Pair;
 use quorate_client::watch::Watcher;
-use quorate_client::{Client, SessionId, Stat};
+use quorate_client::{Client, LeaseInstant, SessionId, Stat};
 
 use crate::lock::layout::record::StoredRecord;
 use crate::lock::layout::token::FencingToken;
@@ -30,6 +30,8 @@ pub(crate) struct Place {
     /// The creation zxid, which increases along the queue. Zero if the server did not report it,
     /// which is the case for a place with a companion on Apache ZooKeeper before 3.8.4.
     pub(crate) created: FencingToken,
+    /// When the create was confirmed.
+    pub(crate) joined: LeaseInstant,
     /// The znode's data.
     pub(crate) identity: String,
     /// The leader that this place directly follows, and whose sequence number it shares.
@@ -58,6 +60,7 @@ impl Place {
         let path = created.path;
         let name = path.rsplit('/').next().unwrap_or_default().to_owned();
         Self {
+            joined: client.clock().lease_now(),
             client,
             path,
             name,

@@ -74,6 +74,13 @@ pub(super) fn zombie_children() -> Vec<Pid> {
         .collect()
 }
 
+/// Returns true if there are descendants, and all of them ignore `signal`.
+pub(super) fn all_ignore(signal: Signal) -> bool {
+    let (found, bit) = (living(), 1 << (signal.as_raw() - 1));
+    let ignores = |it: &Process| crate::platform::ignored_signals(Some(it.id)) & bit != 0;
+    !found.is_empty() && found.iter().all(ignores)
+}
+
 /// The living descendants of this process, parents first.
 pub(super) fn living() -> Vec<Process> {
     let all = processes();

@@ -115,6 +115,7 @@ async fn keep(
         code: keeper.code.unwrap_or(125),
         was_told: keeper.was_told,
         is_incomplete: keeper.is_incomplete,
+        has_ignored_signals: keeper.has_ignored_signals == Some(true),
     };
     // The holder may have exited.
     let _ = reports.write_all(&line(&gone)).await;
@@ -146,6 +147,8 @@ struct Keeper {
     /// Whether the background processes were also asked to stop.
     were_others_told: bool,
     is_incomplete: bool,
+    /// Whether every signal to end was ignored, once there has been one.
+    has_ignored_signals: Option<bool>,
     wants_terminal: bool,
     has_said: bool,
 }
@@ -175,6 +178,7 @@ impl Keeper {
             was_told: false,
             were_others_told: false,
             is_incomplete: false,
+            has_ignored_signals: None,
             wants_terminal: false,
             has_said: false,
         })
@@ -255,10 +259,17 @@ impl Keeper {
         if self.told.is_none() {
             self.told = Some(now());
             self.was_told = self.ended.is_none();
+            self.before_ending(Signal::TERM);
             self.signal_command(Signal::TERM);
             // A suspended process cannot handle SIGTERM until it is resumed.
             self.signal_command(Signal::CONT);
         }
+    }
+
+    /// Notes whether the command can see a signal that is meant to end it.
+    fn before_ending(&mut self, signal: Signal) {
+        let is_ignored = self.has_ignored_signals != Some(false) && descendants::all_ignore(signal);
+        self.has_ignored_signals = Some(is_ignored);
     }
 
     fn name_background(&self) {
@@ -278,6 +289,7 @@ impl Keeper {
     fn stop_background(&mut self) {
         let names = descendants::describe(&descendants::living());
         descendants::signal_all(Signal::TERM);
+        self.has_ignored_signals = self.has_ignored_signals.filter(|_| names.is_none());
         let Some(names) = names.filter(|_| !self.was_told) else {
             return;
         };
@@ -305,6 +317,9 @@ impl Keeper {
             }
             Some(signal) => signal,
         };
+        if [Signal::INT, Signal::TERM].contains(&signal) {
+            self.before_ending(signal);
+        }
         // Avoid a duplicate signal: many programs skip their cleanup on a second Ctrl-C.
         match is_typed && self.job.is_some() {
             true => self.signal_own_group(signal),

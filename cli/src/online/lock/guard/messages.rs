@@ -44,6 +44,8 @@ pub(in super::super) struct Gone {
     pub(in super::super) was_told: bool,
     /// Processes that it left running were stopped, so its work is incomplete.
     pub(in super::super) is_incomplete: bool,
+    /// It was signalled to end, but all of its processes ignored that, so it has run to its own end.
+    pub(in super::super) has_ignored_signals: bool,
 }
 
 impl Gone {
@@ -53,6 +55,7 @@ impl Gone {
             code,
             was_told,
             is_incomplete: true,
+            has_ignored_signals: false,
         }
     }
 }
