@@ -1,11 +1,13 @@
 """A month of periodic jobs in every implementation, judged by a ledger outside the product."""
 
 import builds
+import pytest
 
 # The last release whose record holds only the latest run.
 BEFORE_HISTORY = "66490ce"
 
 
+@pytest.mark.alone
 def test_jobs(run, binary, arguments, tmp_path):
     run("cargo build --workspace --locked --example job_rehearsal_host")
     builds.extract(run, BEFORE_HISTORY, tmp_path / "sources")

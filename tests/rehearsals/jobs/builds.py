@@ -12,6 +12,7 @@ from tests.support.product import ROOT, USER_ENVIRONMENT
 HERE = Path(__file__).parent
 HOSTS = HERE / "hosts"
 CELERY = ROOT / "target/jobs/celery"
+REDIS = ROOT / "target/jobs/redis/bin/redis-server"
 JAVA = ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 
 
@@ -27,12 +28,14 @@ def _jars() -> str:
 
 
 def build_shared(directory: Path) -> None:
-    """Builds the clock's shim, and installs Celery."""
+    """Builds the clock's shim, and installs Celery and its broker."""
     _run("cc", "-std=gnu23", "-O2", "-Wall", "-shared", "-fPIC", "-o", directory / "shift.so", HERE / "shift.c")
     wanted, installed = HOSTS / "requirements.txt", CELERY / "requirements.txt"
     if not installed.exists() or installed.read_text() != wanted.read_text():
         _run(sys.executable, "-m", "pip", "install", "-q", "--upgrade", "--no-deps", "-t", CELERY, "-r", wanted)
         wanted.copy(installed)
+    if not REDIS.exists():
+        _run("micromamba", "create", "-yq", "--prefix", REDIS.parents[1], "--channel=conda-forge", "redis-server=8")
 
 
 @dataclass(frozen=True)

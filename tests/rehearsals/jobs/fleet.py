@@ -9,22 +9,24 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.rehearsals.jobs.builds import Release
+from tests.rehearsals.jobs.builds import REDIS, Release
 from tests.rehearsals.jobs.ledger import Attempt, Ledger
 from tests.rehearsals.jobs.machines import Clock, Deployment, Host, Servers, shift_to
+from tests.support.product import spawn
 
 # Long enough for every idle host to call its job again.
 LINGER_S = 2
 
 
 def _reserve_ports() -> socket.socket:
-    """Returns the ledger's listener, which also reserves the next nine ports among concurrent rehearsals."""
-    for port in range(28000, 29000, 10):
+    """Returns the ledger's listener, which also reserves the next ten ports among concurrent rehearsals."""
+    for port in range(28000, 29000, 20):
         with contextlib.suppress(OSError):
             return socket.create_server(("127.0.0.1", port))
     raise AssertionError("the ports from 28000 are in use")
@@ -48,15 +50,19 @@ class Fleet:
     def start_servers(self, when: datetime, is_zookeeper: bool = False) -> None:
         self.shift = shift_to(when)
         self.servers = Servers(self._cleanup, self._directory, self._port + 1, self._clock("servers"), is_zookeeper)
+        broker = [REDIS, "--bind", "127.0.0.1", "--port", self._port + 10, "--databases", 100, "--save", ""]
+        spawn(self._cleanup, broker, self._directory / "redis.log", cwd=self._directory)
         self.until("the servers to start", self.servers.are_serving)
 
     def _clock(self, name: str) -> Clock:
         return Clock(self._directory / f"{name}.clock", self._shim, self.shift)
 
     def add(self, job: str, kind: str, **settings: Any) -> Host:
-        name = f"{job}.{kind}-{next(self._numbers)}"
-        deployment = Deployment(**{"release": self._release} | settings)
+        number = next(self._numbers)
+        name = f"{job}.{kind}-{number}"
+        deployment = replace(Deployment(self._release), **settings)
         env = {"QUORATE_SERVER": self.servers.address, "LEDGER": f"127.0.0.1:{self._port}"}
+        env |= {"CELERY_BROKER_URL": f"redis://127.0.0.1:{self._port + 10}/{number}"}
         host = Host(name, kind, self._directory, self._clock(name), deployment, **env)
         self._cleanup.enter_context(host.cleanup)
         self.hosts.append(host)

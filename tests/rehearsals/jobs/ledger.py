@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Literal
 
-# `check` bills unless the work has its stop signal. The other orders ignore that signal.
-type Order = Literal["bill", "fail", "check"]
+# `check` bills unless the work has its stop signal. `ignore` makes a command ignore SIGTERM and await another order.
+type Order = Literal["bill", "fail", "check", "ignore"]
 WORK_S = 0.2
 
 

@@ -124,7 +124,7 @@ class Host:
 
     def start(self, **changes: Any) -> None:
         self.deployment, self._starts, self.processes = replace(self.deployment, **changes), self._starts + 1, []
-        (self.home / "queue").mkdir(parents=True)
+        self.home.mkdir()
         (self.home / "log").touch()
         if not self.is_cron:
             self.processes.append(self.spawn(self._command()))
@@ -148,6 +148,11 @@ class Host:
     def terminate(self) -> None:
         for process in self.processes:
             process.terminate()
+
+    def signal(self, number: int) -> None:
+        """Also reaches the workers."""
+        for process in self.processes:
+            _signal_group(process, number)
 
     def serves_http(self) -> bool:
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as web, contextlib.chdir(self.home):
@@ -178,11 +183,11 @@ class Host:
         env |= {"CATCH_UP": "1"} if it.catch_up and it.release.can_catch_up else {}
         env |= {"ELECTION": f"/leaders/{self.job}"} if it.is_elected else {}
         process = spawn(self.cleanup, words, self.home / "log", env=env, cwd=self.home, process_group=0)
-        self.cleanup.callback(_kill_group, process)
+        self.cleanup.callback(_signal_group, process, signal.SIGKILL)
         return process
 
 
-def _kill_group(process: subprocess.Popen[str]) -> None:
+def _signal_group(process: subprocess.Popen[str], number: int) -> None:
     # The ID of a process that has been reaped may belong to another program.
     if process.poll() is None:
-        os.killpg(process.pid, signal.SIGKILL)
+        os.killpg(process.pid, number)

@@ -50,6 +50,11 @@ def begin(fleet, release, day):
 
 def deploy_during_runs(fleet, day):
     runs = fleet.hold_runs(at(day), name(day), first=day)
+    # A command that handles SIGTERM has seen its stop signal, so its period would be unfinished.
+    for run in runs:
+        if fleet.runner(run).is_cron:
+            run.order("ignore")
+    fleet.linger(1)
     with fleet.stopping([fleet.runner(it) for it in runs]):
         fleet.linger(3)
         for run in runs:
@@ -66,12 +71,12 @@ def crash(fleet, day):
     fleet.await_hosts()
 
 
-def end_outage(fleet, began, is_frozen=False):
+def end_outage(fleet, began, is_frozen=False, limit_s=90):
     if is_frozen:
         fleet.servers.signal(signal.SIGCONT)
     else:
         fleet.servers.start()
-    fleet.until("the servers to return", fleet.servers.are_serving)
+    fleet.until("the servers to return, which needs an idle machine", fleet.servers.are_serving, limit_s)
     fleet.note(f"the outage lasted {time.monotonic() - began:.1f} s")
 
 
@@ -81,7 +86,7 @@ def short_outage(fleet, day, is_frozen):
     fleet.servers.signal(signal.SIGSTOP if is_frozen else signal.SIGKILL)
     # The election takes the rest of the 20 s.
     fleet.linger(19)
-    end_outage(fleet, began, is_frozen)
+    end_outage(fleet, began, is_frozen, limit_s=5)
     # A stop signal would have come by now.
     fleet.linger(began + 29 - time.monotonic())
     for run in runs:

@@ -12,6 +12,7 @@ from tests.rehearsals.jobs.machines import DAY, KINDS
 
 # Friday, at midnight.
 START = datetime(2026, 6, 5, tzinfo=UTC)
+SEND_TASK = [sys.executable, "-m", "celery", "--app=tasks", "call", "retried"]
 
 
 def at(day, **later):
@@ -30,7 +31,8 @@ def start(fleet, jobs, is_zookeeper=False, **settings):
             fleet.add(job, kind, **settings)
             fleet.allow(name(0))
     fleet.await_hosts()
-    fleet.step(at(0, hours=9))
+    for host in fleet.hosts:
+        host.set_clock(fleet.shift)
 
 
 def bill(fleet, day, **options):
@@ -167,10 +169,9 @@ def test_retries_of_celery_do_not_count_as_a_schedule(fleet):
     fleet.ledger.policy = lambda it: "fail" if len(fleet.ledger.attempts) < 3 else None
     start(fleet, {"invoices": ["celery", "celery"]}, has_beat=False, catch_up=False)
     retrying, crashing = fleet.hosts
-    send = [sys.executable, "-m", "celery", "--app=tasks", "call", "retried"]
-    retrying.spawn(send)
+    retrying.spawn(SEND_TASK)
     third = attempts(fleet, "invoices", name(0), 3)[-1]
-    crashing.spawn(send)
+    crashing.spawn(SEND_TASK)
     fleet.until("the second worker's task", lambda: "the task has begun" in crashing.log)
     third.order("fail")
     fourth = attempts(fleet, "invoices", name(0), 4)[-1]
@@ -197,6 +198,36 @@ def test_five_crontabs_of_which_two_fail(fleet, fault):
     failure = [-signal.SIGKILL] if fault == "crash" else [1]
     assert exit_codes(fleet, [it.processes[0] for it in fleet.hosts]) == sorted([0, 0, 0, *failure * 2])
     assert fleet.ledger.billed("backup") == [name(0)]
+
+
+def test_a_result_outlives_its_session(fleet):
+    """The work ends during an outage, and its host stays paused until the servers have expired its sessions."""
+    fleet.ledger.policy = lambda it: None if len(fleet.ledger.of(it.job)) == 1 else "bill"
+    fleet.start_servers(at(0, hours=8))
+    *_, cron, celery = [fleet.add(it, it, has_beat=False) for it in ["rust", "go", "spring", "cli", "celery"]]
+    fleet.allow(name(0))
+    fleet.await_hosts()
+    call = cron.fire()
+    celery.spawn(SEND_TASK)
+    runs = [attempts(fleet, job, name(0), 1)[0] for job in fleet.jobs]
+    fleet.servers.signal(signal.SIGKILL)
+    fleet.linger(1)
+    for run in runs:
+        run.order("bill")
+    fleet.await_bills(name(0))
+    for host in fleet.hosts:
+        host.signal(signal.SIGSTOP)
+    fleet.servers.start()
+    fleet.until("the servers to return", fleet.servers.are_serving)
+    fleet.linger(45)
+    for host in fleet.hosts:
+        host.signal(signal.SIGCONT)
+    assert exit_codes(fleet, [call]) == [0]
+    # Catching up would repeat a period without a result.
+    fleet.linger(10)
+    fleet.step(at(1), name(1))
+    celery.spawn(SEND_TASK)
+    fleet.await_bills(name(1))
 
 
 def test_a_job_on_apache_zookeeper(fleet):

@@ -4,7 +4,11 @@ outcome=billed
 trap 'outcome=stopped' TERM
 exec 3<>"/dev/tcp/${LEDGER/://}"
 echo "$HOST $$ $QUORATE_PERIOD $QUORATE_ATTEMPT" >&3
-until read -r order <&3 || (($? <= 128)); do :; done
+read -r order <&3
+if [[ $order == ignore ]]; then
+    trap '' TERM
+    read -r order <&3
+fi
 case $order in
 bill) outcome=billed ;;
 check) ;;

@@ -1,4 +1,4 @@
-"""A Celery application, as in the manual. Its broker is the current directory."""
+"""A Celery application, as in the manual. CELERY_BROKER_URL names its Redis database."""
 
 import functools
 import sys
@@ -7,8 +7,7 @@ from celery import Celery, signals
 from quorate_locks import connect
 from work import EVERY, OFFSET, bill, job_of
 
-app = Celery("tasks", broker="filesystem://")
-app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue"}
+app = Celery("tasks")
 app.conf.beat_schedule = {"invoices": {"task": "invoices", "schedule": 1.0}}
 client = functools.cache(connect)
 
