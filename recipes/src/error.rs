@@ -166,7 +166,7 @@ pub enum Error {
     /// By the servers' clock, a job's period has not begun, or is over and a later one has begun.
     #[error(
         "the period {period} of {path} is not the current one: the time is {} on the servers and {} on this host: check \
-         the clocks",
+         the clocks, and the period's name if you have passed one",
         humantime::format_rfc3339_seconds(*.servers),
         humantime::format_rfc3339_seconds(*.host)
     )]

@@ -117,7 +117,7 @@ impl JobCall {
         self.call.at_ms = unix_ms(time);
     }
 
-    /// Counts the periods in UTC whatever the job's zone is, as any offset but zero does.
+    /// Counts the periods in UTC whatever the job's zone is. This is for `--offset 0s`, which has always meant UTC.
     pub fn count_in_utc(&mut self) {
         self.call.every = self.call.every.map(|it| Schedule { zoned: false, ..it });
     }

@@ -325,7 +325,7 @@ impl Runner<'_> {
         if self.call.has_average_months() || length.has_calendar_unit && length.months.is_none() {
             say(
                 "warning: this job counts a month as 30.44 days and a year as 365.25, so it skips some calendar months or years. \
-                For calendar months, use a single unit, such as --every 1month, and name a --zone",
+                For calendar months, use a single unit, such as --every 1month, with a --zone and an offset below 28d",
             );
         }
     }

@@ -175,7 +175,7 @@ impl Choice<'_> {
             .history
             .entries
             .iter()
-            .rfind(|it| it.state != State::Missed);
+            .rfind(|it| it.state != State::Missed && self.is_known(it));
         last.filter(|it| self.is_earlier(it, &self.own_entry()))
     }
 
@@ -198,8 +198,21 @@ impl Choice<'_> {
             .collect()
     }
 
+    /// The work of a scheduled call does not expect the names of another calendar.
+    fn is_known(&self, entry: &Entry) -> bool {
+        entry.every.is_some() || self.call.every.is_none()
+    }
+
+    /// After a change of zone, a period of another schedule that is done may have come to serve `entry`.
     fn is_earlier(&self, entry: &Entry, own: &Entry) -> bool {
-        entry.state != State::Done && compare(&entry.period, &own.period).is_lt()
+        let is_done = |(at, _): (usize, Period)| self.history.entries[at].state == State::Done;
+        entry.state != State::Done
+            && self.is_known(entry)
+            && compare(&entry.period, &own.period).is_lt()
+            && !self
+                .history
+                .find(&entry.first(), self.zone)
+                .is_some_and(is_done)
     }
 
     /// Returns the time until the entry's next attempt may begin.

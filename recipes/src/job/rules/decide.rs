@@ -128,6 +128,9 @@ impl Record {
         };
         let zone = history.offsets.clone().unwrap_or_default();
         let mut notices = Vec::new();
+        if let Some(every) = call.every {
+            history.schedule_names(every, &zone);
+        }
         let mut has_news = self.latest.as_ref().is_some_and(|latest| {
             history.adopt(
                 (latest, self.version),

@@ -273,6 +273,17 @@ impl History {
         at
     }
 
+    /// Gives `every` to the named periods that belong to it, so that gaps are counted from them and never cover them.
+    pub(crate) fn schedule_names(&mut self, every: Schedule, zone: &Offsets) {
+        for entry in self.entries.iter_mut().filter(|it| it.every.is_none()) {
+            if let Some(period) = every.named(&entry.period) {
+                let Entry { start, end, .. } = Entry::new(&period, 0, zone);
+                (entry.every, entry.index, entry.start, entry.end) =
+                    (period.every, period.index, start, end);
+            }
+        }
+    }
+
     /// Returns the scheduled period up to which the job has come: the one that starts last, if it has the length of `every`,
     /// and otherwise the one that ends last. Of several, that of the last entry is returned.
     pub(crate) fn frontier(&self, every: Option<Schedule>, zone: &Offsets) -> Option<Period> {

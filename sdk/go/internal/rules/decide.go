@@ -100,6 +100,7 @@ func (r *Record) Decide(call Call, nowMs int64, runner *Runner, zones Zones) Ver
 		return Verdict{Decision: Decision{Kind: Refuse, Why: UnknownZone}}
 	}
 	c := choice{History: h, call: call, zone: *cmp.Or(h.Offsets, &Offsets{}), nowMs: nowMs, runner: runner}
+	h.scheduleNames(call.Every, c.zone)
 	hasNews := false
 	if r.Latest != nil {
 		c.notices, hasNews = h.adopt(r.Latest, r.Version, call.Every, c.zone, nowMs)
@@ -345,7 +346,7 @@ func (c *choice) clockWaitMs(p period) int64 {
 
 // started returns the latest period that was started, if it is unfinished and earlier than the call's own.
 func (c *choice) started() *entry {
-	if last := c.last(func(it *entry) bool { return it.State != Missed }); last != nil && isEarlier(last, c.ownEntry()) {
+	if last := c.last(func(it *entry) bool { return it.State != Missed && c.isKnown(it) }); last != nil && c.isEarlier(last, c.ownEntry()) {
 		return last
 	}
 	return nil
@@ -361,14 +362,24 @@ func (c *choice) earlier() (due []*entry) {
 	}
 	own := c.ownEntry()
 	for at := range c.Entries {
-		if it := &c.Entries[at]; len(c.call.Failed) < failuresMax && isEarlier(it, own) && !slices.Contains(c.call.Failed, it.Period) {
+		if it := &c.Entries[at]; len(c.call.Failed) < failuresMax && c.isEarlier(it, own) && !slices.Contains(c.call.Failed, it.Period) {
 			due = append(due, it)
 		}
 	}
 	return due
 }
 
-func isEarlier(e, own *entry) bool { return e.State != Done && compare(e.Period, own.Period) < 0 }
+// isKnown is false for the names of another calendar, which the work of a scheduled call does not expect.
+func (c *choice) isKnown(e *entry) bool { return e.Every.exists() || !c.call.Every.exists() }
+
+func (c *choice) isEarlier(e, own *entry) bool {
+	if e.State == Done || !c.isKnown(e) || compare(e.Period, own.Period) >= 0 {
+		return false
+	}
+	// After a change of zone, a period of another schedule that is done may have come to serve the entry.
+	at, _ := c.find(e.first(), c.zone)
+	return at < 0 || c.Entries[at].State != Done
+}
 
 // pauseMs returns the time until the entry's next attempt may begin.
 func (c *choice) pauseMs(e *entry) (pauseMs int64) {

@@ -301,6 +301,18 @@ func (h *History) recordGap(next period, zone Offsets, nowMs int64) []Notice {
 	return []Notice{h.insert(newEntry(every.period(first), more, zone)).notice(NoticeMissed)}
 }
 
+// scheduleNames gives every to the named periods that belong to it, so that gaps are counted from them and never cover them.
+func (h *History) scheduleNames(every Schedule, zone Offsets) {
+	for at := range h.Entries {
+		if e := &h.Entries[at]; every.exists() && !e.Every.exists() {
+			if p, isFound := every.named(e.Period); isFound {
+				e.Every, e.Index = every, p.index
+				e.Start, e.End = p.span(zone)
+			}
+		}
+	}
+}
+
 // forgetUpTo makes the outcome of name and all earlier periods unknown, unless they have an entry.
 func (h *History) forgetUpTo(name string) {
 	if compare(name, h.Forgotten) > 0 {

@@ -9,6 +9,8 @@ use super::clock_change;
 use super::length::Length;
 use crate::online::verb::*;
 
+const SHORTEST_MONTH: Duration = Duration::from_hours(28 * 24);
+
 /// The options of `quorate lock` that make it a job.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
@@ -48,9 +50,13 @@ impl Job {
 
     /// Checks the options. Returns `None` without `--every`.
     pub(crate) fn invocation(&self) -> Result<Option<Invocation>, Failure> {
-        let Some(length) = self.every else {
+        let Some(mut length) = self.every else {
             return Ok(None);
         };
+        // Not every calendar month has room for such an offset, so these months have their average length.
+        if self.zone.is_none() && self.offset >= Some(SHORTEST_MONTH) {
+            length.months = None;
+        }
         let (job, time) = (self.clone(), SystemTime::now());
         let invocation = Invocation { job, length, time };
         JobCall::check(invocation.every(length.months), self.zone.as_deref()).map_err(

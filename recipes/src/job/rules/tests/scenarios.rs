@@ -40,6 +40,8 @@ scenarios![
     a_wrong_clock_harms_only_its_host,
     wrong_servers_delay_a_period_or_refuse_it,
     a_job_of_the_last_release_continues,
+    periods_that_ran_by_name_join_the_schedule,
+    a_period_that_a_new_zone_has_made_done_is_not_caught_up,
     old_hosts_make_only_what_they_may_have_run_unknown,
     a_full_history_keeps_what_is_unfinished,
     a_full_history_of_names_forgets_the_lowest,
@@ -460,6 +462,40 @@ fn a_job_of_the_last_release_continues() -> World {
     // Release 0.6 advises this reset.
     world.write(&json!(null), 1);
     assert_eq!(world.run(HOST, &daily()), NONE);
+    world
+}
+
+fn periods_that_ran_by_name_join_the_schedule() -> World {
+    let mut world = World::at("2026-03-01T01:00Z");
+    world.old_host("2026-03-01", "done");
+    world.now_ms += 6 * DAY;
+    world.run(HOST, &named("2026-03-04"));
+    world.attempt(HOST, &named("2026-03-02"), failed());
+    for misspelt in ["2026-03-05x", "20260305"] {
+        world.attempt(HOST, &named(misspelt), failed());
+    }
+    let caught_up = world.run(HOST, &catching_up(daily()));
+    assert_eq!(
+        caught_up,
+        ["2026-03-02", "2026-03-05", "2026-03-06", "2026-03-07"]
+    );
+    world.now_ms += DAY;
+    let started = world.attempt(HOST, &daily(), None);
+    world.now_ms += DAY;
+    assert_eq!(world.run(HOST, &looping(daily())), [&started, "2026-03-09"]);
+    world
+}
+
+fn a_period_that_a_new_zone_has_made_done_is_not_caught_up() -> World {
+    let mut world = World::at("2026-03-02T12:00Z");
+    world.attempt(HOST, &every(DAY, 11 * HOUR), failed());
+    world.now_ms += DAY;
+    assert_eq!(world.run(HOST, &daily()), ["2026-03-03"]);
+    let moved = Call {
+        zone: Some(ZONES[3].to_owned()),
+        ..catching_up(daily())
+    };
+    assert_eq!(world.run(HOST, &moved), ["2026-03-04"]);
     world
 }
 

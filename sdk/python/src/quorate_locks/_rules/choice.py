@@ -106,8 +106,8 @@ class Choice:
 
     def _started(self, own: Entry) -> list[Entry]:
         """Returns the latest period that was started, if it is unfinished and earlier than the call's own."""
-        started = [it for it in self.history.entries if it.state != "missed"]
-        return [it for it in started[-1:] if _is_earlier(it, own)]
+        started = [it for it in self.history.entries if it.state != "missed" and self._is_known(it)]
+        return [it for it in started[-1:] if self._is_earlier(it, own)]
 
     def _earlier(self, own: Entry) -> list[Entry]:
         """Returns the earlier entries that the call should finish, oldest first."""
@@ -116,7 +116,18 @@ class Choice:
             return self._started(own) if call.is_loop else []
         if len(call.failed) >= _FAILURES_MAX:
             return []
-        return [it for it in self.history.entries if _is_earlier(it, own) and it.period not in call.failed]
+        return [it for it in self.history.entries if self._is_earlier(it, own) and it.period not in call.failed]
+
+    def _is_known(self, entry: Entry) -> bool:
+        """The work of a scheduled call does not expect the names of another calendar."""
+        return bool(entry.every or not self.call.every)
+
+    def _is_earlier(self, entry: Entry, own: Entry) -> bool:
+        if entry.state == "done" or not self._is_known(entry) or order(entry.period) >= order(own.period):
+            return False
+        # After a change of zone, a period of another schedule that is done may have come to serve the entry.
+        found = self.history.find(entry.first(), self.zone)
+        return not found or found[0].state != "done"
 
     def _pause_ms(self, entry: Entry, runner: Runner) -> int:
         """Returns the time until the entry's next attempt may begin."""
@@ -130,7 +141,3 @@ class Choice:
         elapsed_ms = runner.servers_ms - entry.ended_ms
         # A pause that seems to begin in the future was stamped by a wrong clock.
         return 0 if elapsed_ms < -_SKEW_MS else max(0, min(pause_ms - elapsed_ms, pause_ms))
-
-
-def _is_earlier(entry: Entry, own: Entry) -> bool:
-    return entry.state != "done" and order(entry.period) < order(own.period)

@@ -16,6 +16,8 @@ def decide(record: Record, call: Call, now_ms: int, runner: Runner | None, zones
     if not (history := _history_for(record, call, runner, zones)):
         return Verdict(Refuse("unknownZone"))
     zone = history.offsets or Offsets()
+    if call.every:
+        history.schedule_names(call.every, zone)
     adopted = record.adopt(history, call.every, zone, now_ms)
     has_news = adopted is not None and bool(runner or (record.latest and record.latest.state != "running"))
     if runner:

@@ -185,6 +185,13 @@ class History:
         self.entries.insert(next(later, len(self.entries)), entry)
         return entry
 
+    def schedule_names(self, every: Schedule, zone: Offsets) -> None:
+        """Gives `every` to the named periods that belong to it, so that gaps count from them and never cover them."""
+        for entry in self.entries:
+            if not entry.every and (period := every.named(entry.period)):
+                new = Entry.new(period, 0, zone)
+                entry.every, entry.index, entry.start, entry.end = every, new.index, new.start, new.end
+
     def frontier(self, every: Schedule | None, zone: Offsets) -> Period | None:
         """Returns the scheduled period up to which the job has come.
 

@@ -168,7 +168,7 @@ final class Choice {
 
     /** Returns the latest period that was started, if it is unfinished and earlier than the call's own. */
     private List<Entry> started() {
-        Entry last = history.last(it -> it.state != State.MISSED);
+        Entry last = history.last(it -> it.state != State.MISSED && isKnown(it));
         return last != null && isEarlier(last, ownEntry()) ? List.of(last) : List.of();
     }
 
@@ -182,8 +182,15 @@ final class Choice {
                 : history.entries.stream().filter(it -> isEarlier(it, ownEntry) && !call.failed().contains(it.name())).toList();
     }
 
-    private static boolean isEarlier(Entry entry, Entry than) {
-        return !entry.isDone() && Names.compare(entry.name(), than.name()) < 0;
+    /** The work of a scheduled call does not expect the names of another calendar. */
+    private boolean isKnown(Entry entry) {
+        return entry.every() != null || call.every() == null;
+    }
+
+    /** After a change of zone, a period of another schedule that is done may have come to serve {@code entry}. */
+    private boolean isEarlier(Entry entry, Entry than) {
+        return !entry.isDone() && isKnown(entry) && Names.compare(entry.name(), than.name()) < 0
+                && !(history.find(entry.first, zone) instanceof History.Found found && found.entry().isDone());
     }
 
     /** Returns the time until the entry's next attempt may begin. */

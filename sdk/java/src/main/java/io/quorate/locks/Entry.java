@@ -35,8 +35,8 @@ final class Entry {
     JsonElement progress;
 
     /** The stretch in Unix seconds, for readers without a calendar. No decision uses these two. */
-    private final long start;
-    private final long end;
+    private long start;
+    private long end;
 
     /** Creates an entry without attempts. */
     Entry(Period first, long more, Offsets zone) {
@@ -63,6 +63,15 @@ final class Entry {
         token = json.number("token");
         error = json.text("error");
         progress = json.get("progress");
+    }
+
+    /** Gives {@code every} to a named period that belongs to it, so that gaps are counted from it and never cover it. */
+    void schedule(Schedule every, Offsets zone) {
+        if (every() == null && every.named(name()) instanceof Period period) {
+            first = new Period(name(), every, period.index());
+            start = first.start(zone);
+            end = first.end(zone);
+        }
     }
 
     JsonObject toJson() {

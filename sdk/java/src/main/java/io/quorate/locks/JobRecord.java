@@ -53,6 +53,9 @@ final class JobRecord {
         }
         Offsets zone = draft.offsets == null ? Offsets.UTC : draft.offsets;
         List<Notice> notices = new ArrayList<>();
+        if (call.every() != null) {
+            draft.entries.forEach(it -> it.schedule(call.every(), zone));
+        }
         boolean hasNews = latest != null && draft.adopt(latest, version, call.every(), zone, nowMs, notices)
                 && (runner != null || latest.state() != JobStatus.State.RUNNING);
         hasNews |= runner != null && markLost(draft, runner);
