@@ -86,10 +86,20 @@ class Database:
     def outcome(self, call: Any) -> str:
         return str(self.await_row("SELECT outcome FROM calls WHERE id = %s AND ended IS NOT NULL", call.id).outcome)
 
+    def await_periods(self, count: int) -> datetime:
+        """Waits until the job is past the next `count` periods of one second, and returns the time that it has passed.
+
+        A long backlog takes its time on a busy machine, so the wait fails only if the job makes no progress.
+        """
+        end, reached = datetime.now(UTC) + timedelta(seconds=count), datetime.fromtimestamp(0, UTC)
+        later = "SELECT period::timestamptz FROM calls WHERE period::timestamptz > %s ORDER BY period DESC"
+        while reached <= end:
+            reached = self.await_row(later, reached).period
+        return end
+
     def await_billing(self) -> None:
         """Waits until every period of one second is paid, up to the next one."""
-        end = datetime.now(UTC) + timedelta(seconds=1)
-        self.await_row("SELECT id FROM calls WHERE period::timestamptz > %s", end)
+        end = self.await_periods(1)
         missed = """SELECT start FROM ledger WHERE start <= %s AND charged IS NULL
             UNION SELECT period::timestamptz FROM unpaid WHERE period::timestamptz <= %s"""
         wait_for(f"all charges until {end}", lambda: not self.rows(missed, end, end))

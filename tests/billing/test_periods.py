@@ -47,7 +47,7 @@ class Scenario:
         # Another language's startup would take the CPU during this one's measurements.
         (directory / "starting").unlink()
         wait_for("the other languages to start", lambda: not list(directory.parent.glob("*/starting")))
-        self._await_periods(3)
+        self._database.await_periods(3)
         self._interrupted: list[str] = []
 
     def roll_out(self) -> list[float]:
@@ -57,7 +57,7 @@ class Scenario:
             self._servers.stop_and_readdress(number)
             delays.append(self._resume(self._servers.first_session(*NAMES.keys() - {number})))
             self._servers.start(number)
-            self._await_periods(PERIODS_PER_STEP)
+            self._database.await_periods(PERIODS_PER_STEP)
         self._servers.assert_old_addresses_are_unused()
         return delays
 
@@ -71,7 +71,7 @@ class Scenario:
         time.sleep(ends - time.monotonic())
         assert self._database.rows("SELECT * FROM calls WHERE id > %s", call.id) == []
         delay = self._resume(self._servers.start(*NAMES))
-        self._await_periods(3)
+        self._database.await_periods(3)
         return delay
 
     def crash(self) -> float:
@@ -104,11 +104,6 @@ class Scenario:
         sql = "SELECT ended FROM calls WHERE step = 'charge_order' AND outcome = 'ok' AND began > %s ORDER BY id"
         charge = self._database.await_row(sql, datetime.fromtimestamp(since, UTC))
         return round(float(charge.ended.timestamp()) - since, 2)
-
-    def _await_periods(self, count: int) -> None:
-        """Waits until the job has caught up, and has begun `count` more periods."""
-        sql = "SELECT DISTINCT period FROM calls WHERE period::timestamptz > %s OFFSET %s"
-        self._database.await_row(sql, datetime.now(UTC), count)
 
 
 def run_scenario(language: str, directory: Path) -> None:
