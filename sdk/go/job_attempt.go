@@ -12,8 +12,12 @@ import (
 	"quorate/sdk/go/internal/rules"
 )
 
-// Shorter periods keep the connection's own session, so that a crash does not cost several of them.
-const longPeriodSeconds = 60
+const (
+	// Shorter periods keep the connection's own session, so that a crash does not cost several of them.
+	longPeriodSeconds = 60
+	// recordGrace is how long finished work waits for its record even after a shutdown. That suffices for a new session.
+	recordGrace = 3 * time.Second
+)
 
 type attempt struct {
 	*jobCall
@@ -24,6 +28,7 @@ type attempt struct {
 	hasStarted bool
 	// outcome is the zero value unless the work has ended with a result to record.
 	outcome rules.Outcome
+	endedAt time.Duration
 	// stop is the stop signal, if the work has had one.
 	stop error
 	// recorded is closed when the result's write has ended, with writeErr.
@@ -91,13 +96,15 @@ func (a *attempt) hold(t *tenure) (err error) {
 	}
 	a.hasStarted, err = true, errPanicked
 	defer func(began time.Duration) {
-		took, a.outcome = now()-began, outcomeOf(t, err)
+		a.endedAt = now()
+		took, a.outcome = a.endedAt-began, outcomeOf(t, err)
 		a.begun, a.stop = a.begun.Add(took), cmp.Or(a.caller.Err(), context.Cause(t.ctx))
 	}(now())
 	return a.work(t.ctx, JobRun{Period: v.Decision.Period, Attempt: int(v.Decision.Attempt), Token: t.grant.token})
 }
 
-// outcomeOf returns the zero value for work that has stopped because a lock was in doubt. The next holder counts that as lost.
+// outcomeOf returns the zero value for work that has panicked, or has stopped because a lock was in doubt. The next holder
+// counts that as lost.
 func outcomeOf(t *tenure, err error) rules.Outcome {
 	isInDoubt := func(it *tenure) bool { return it.cause == causeUnconfirmed || it.loss != "" }
 	var isLost bool
@@ -105,6 +112,8 @@ func outcomeOf(t *tenure, err error) rules.Outcome {
 	switch {
 	case err == nil:
 		return rules.Outcome{State: rules.Done}
+	case err == errPanicked:
+		return rules.Outcome{}
 	case t.ctx.Err() != context.Canceled && !isLost:
 		return rules.Outcome{State: rules.Failed, Error: err.Error()}
 	case isLost, t.anyOuter(isInDoubt):
@@ -117,8 +126,10 @@ func outcomeOf(t *tenure, err error) rules.Outcome {
 // Even a shutdown waits while the servers respond.
 func (a *attempt) awaitRecord(t *tenure) {
 	deadline, hasDeadline := t.caller.Deadline()
+	graceEnd := a.endedAt + recordGrace
 	for !await(a.recorded, retryPause) && !t.isOuterUnconfirmed() && !(hasDeadline && time.Now().After(deadline)) {
-		if isPatient := a.outcome.State == rules.Done && t.caller.Err() == nil && a.remaining() > 0; !isPatient && !t.session.isResponsive() {
+		mayWait := now() < graceEnd || t.caller.Err() == nil && a.remaining() > 0
+		if !(a.outcome.State == rules.Done && mayWait) && !t.session.isResponsive() {
 			return
 		}
 	}

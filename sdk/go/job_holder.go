@@ -32,11 +32,8 @@ func (h *jobHolder) runner() *rules.Runner {
 
 // begin decides and stores the change, provided that the holder's znode exists. It is safe to repeat.
 func (h *jobHolder) begin() (v rules.Verdict, err error) {
-	if first := h.job.lock.session; first != h.session {
-		// The work reads through the program's connection, whose server may not have the last holder's writes yet.
-		if _, err := first.conn.Sync(h.job.path); err != nil {
-			return v, err
-		}
+	if err := h.syncFirstSession(); err != nil {
+		return v, err
 	}
 	for {
 		exists, stat, err := h.session.conn.Exists(h.grant.node)
@@ -62,6 +59,22 @@ func (h *jobHolder) begin() (v rules.Verdict, err error) {
 			return v, err
 		}
 	}
+}
+
+// syncFirstSession lets the work read the last holder's writes through the program's connection, whose server may lag.
+// If that connection has no server, the lock passes on, because this host would otherwise block all others.
+func (h *jobHolder) syncFirstSession() error {
+	first := h.job.lock.session
+	if first == h.session {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(h.ctx, first.timeout())
+	defer cancel()
+	_, err := retry(ctx, first, func() (string, error) { return first.conn.Sync(h.job.path) })
+	if err != nil && ctx.Err() != nil && h.ctx.Err() == nil {
+		h.locked(func() { h.stop(causeUnconfirmed, "the connection's first session cannot reach a server") })
+	}
+	return err
 }
 
 // finish records the result through any outage, even in a new session, unless another attempt at the period has begun.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -79,6 +80,28 @@ func TestAJobSurvivesTheLossOfTheFirstSession(t *testing.T) {
 		}), ErrLost)
 		return ctx.Err()
 	})), nil)
+}
+
+func TestAJobReleasesItsLockIfOnlyTheFirstSessionIsPartitioned(t *testing.T) {
+	t.Parallel()
+	ensemble := quoratetest.Config{Servers: 1}.Start(t)
+	link := ensemble.Link()
+	other := mustConnect(t, WithServers(ensemble.Servers...))
+	job := NewPeriodicJob(connectWithDefaults(t, WithServers(link.Servers...)), "/job")
+	job.lock.session.transport.(*hookTransport).jobs.servers = ensemble.Servers
+	var result <-chan error
+	check(t, errorOf(NewPeriodicJob(other, "/job").RunOnceFor(background, "1", func(context.Context, JobRun) error {
+		result = spawn(func() error { return errorOf(job.RunOnceFor(background, "2", succeed)) })
+		eventually(func() bool {
+			names, _, _ := other.Children("/job/lock")
+			return len(slices.DeleteFunc(names, isCompanion)) == 2
+		})
+		link.Cut()
+		return nil
+	})), nil)
+	check(t, NewLock(other, "/job/lock").TryRun(background, 3*defaultTimeout, nothing), nil)
+	link.Heal()
+	check(t, <-result, nil)
 }
 
 func TestAJobInsideALockEndsWithinThatLease(t *testing.T) {

@@ -115,14 +115,35 @@ func TestAJobRecordsHowItsWorkEnded(t *testing.T) {
 		defer func() { _ = recover() }()
 		_, _ = job.RunOnceFor(background, "1", func(context.Context, JobRun) error { panic("broken") })
 	}()
-	checkStatus(t, job, JobFailed, 1)
-	_, err = job.RunOnceFor(background, "1", func(ctx context.Context, _ JobRun) error { return breakLock(ctx, conn) })
+	// A panic usually ends the process, so it counts as a crash.
+	checkStatus(t, job, JobRunning, 1)
+	_, err = job.RunOnceFor(background, "2", func(ctx context.Context, _ JobRun) error { return breakLock(ctx, conn) })
 	check(t, err, ErrLost)
-	checkStatus(t, job, JobRunning, 2)
+	checkStatus(t, job, JobRunning, 1)
 	// Finished work counts even without the lock.
-	_, err = job.RunOnceFor(background, "1", func(ctx context.Context, _ JobRun) error { _ = breakLock(ctx, conn); return nil })
+	_, err = job.RunOnceFor(background, "2", func(ctx context.Context, _ JobRun) error { _ = breakLock(ctx, conn); return nil })
 	check(t, err, nil)
-	checkStatus(t, job, JobDone, 3)
+	checkStatus(t, job, JobDone, 2)
+}
+
+func TestAShutdownWaitsForTheNewSessionThatRecordsFinishedWork(t *testing.T) {
+	t.Parallel()
+	ensemble := quoratetest.Config{Servers: 1}.Start(t)
+	link := ensemble.Link()
+	conn := mustConnect(t, WithServers(link.Servers...))
+	job := NewPeriodicJob(conn, "/job")
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	_, err := job.RunOnceFor(ctx, "1", func(ctx context.Context, _ JobRun) error {
+		ensemble.Expire(conn.SessionID())
+		<-ctx.Done()
+		link.Freeze()
+		time.AfterFunc(300*time.Millisecond, link.Heal)
+		cancel()
+		return nil
+	})
+	check(t, err, nil)
+	checkStatus(t, job, JobDone, 1)
 }
 
 func TestAJobLeavesWhatItCannotReadUntouched(t *testing.T) {
