@@ -12,6 +12,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError, NoAuthError
 from kazoo.security import make_acl, make_digest_acl
 from quorate_locks import InvalidSettings, Lock, PeriodicJob, Unavailable
+from quorate_locks._job_session import job_client
 from quorate_locks._runtime import Runtime
 from quorate_locks.testing import find_binary
 from support import LIMIT_S, logged, take, wait_until
@@ -167,8 +168,12 @@ def test_logins_come_from_the_variable_or_its_file(dial, secured, path, tmp_path
         dial(secured.plain, {"auth": "sasl:worker:wrong"})
 
 
-def test_the_jobs_session_has_the_same_tls_and_login(dial, secured, path):
-    client = dial(secured.tls, {**secured.files, "auth": "sasl:worker:secret"}, timeout=None)
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize(
+    ("login", "options"), [({"auth": "sasl:worker:secret"}, {}), ({}, {"auth_data": [("sasl", "worker:secret")]})]
+)
+def test_the_jobs_session_has_the_same_tls_and_login(dial, secured, path, login, options):
+    client = dial(secured.tls, secured.files | login, timeout=None, **options)
     client.create(path, acl=[make_acl("sasl", "worker", all=True)])
     assert PeriodicJob(client, path).run_once("1", lambda _: None)
 
@@ -189,6 +194,25 @@ def test_leaving_a_server_during_sasl_keeps_the_client(dial, secured, path, capl
         client = dial(servers, {"auth": "sasl:worker:secret"}, timeout=10, randomize_hosts=False)
     assert has_hung.is_set() and take(Lock(client, path))
     wait_until(lambda: logged(caplog, "leaving the silent server"))
+
+
+@pytest.mark.parametrize("is_second", [False, True])
+def test_a_disconnection_during_sasl_keeps_a_client_in_the_background(dial, secured, refusing, path, is_second):
+    def close_after_the_handshake():
+        host, port = secured.plain.split(":")
+        with listener.accept()[0] as near, socket.create_connection((host, int(port))) as far:
+            far.sendall(near.recv(4096))
+            near.sendall(far.recv(4096))
+            near.recv(4096)
+            client.set_hosts(secured.plain)
+            job_client(client)
+
+    login = {"auth": "sasl:worker:secret"}
+    client = dial(secured.plain, login, timeout=None) if is_second else dial(refusing, login, timeout=0.5)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=close_after_the_handshake, daemon=True).start()
+        client.set_hosts(f"127.0.0.1:{listener.getsockname()[1]}")
+        assert PeriodicJob(client, path).run_once("1", lambda _: None)
 
 
 def test_a_name_is_resolved_again_and_a_silent_address_is_left(dial, ensemble, monkeypatch, path):

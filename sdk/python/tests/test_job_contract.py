@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import sys
 import threading
 import time
 from datetime import UTC, datetime, timedelta
@@ -165,17 +166,49 @@ def test_an_unseen_stop_signal_ends_catching_up_but_keeps_finished_work(client, 
     assert (job.status().period, job.status().state) == (day(-2), "done")
 
 
-def test_a_new_session_records_finished_work(ensemble, client, dial, path):
+@pytest.mark.parametrize("is_shutdown", [False, True])
+def test_a_new_session_records_finished_work(ensemble, client, dial, path, is_shutdown):
     link = ensemble.link()
-    runner = dial(link.connect)
+    job = PeriodicJob(runner := dial(link.connect), path)
 
-    def work(_run):
+    def work(run):
         session = runner.client_id[0]
         link.cut()
         ensemble.expire(session)
         threading.Timer(0.3, link.heal).start()
+        if is_shutdown:
+            wait_until(lambda: run._tenure.loss)
+            job.shutdown()
 
-    assert PeriodicJob(runner, path).run_once("1", work) and entries(client, path)["1"]["state"] == "done"
+    assert job.run_once("1", work) and entries(client, path)["1"]["state"] == "done"
+
+
+def test_the_time_of_the_work_does_not_count_towards_the_wait_limit(client, path, set_clock, ledger, spawn):
+    def work(run):
+        ledger(run)
+        if len(ledger) == 1:
+            time.sleep(3)
+            # This contender holds the lock between the call's two attempts.
+            spawn(release, occupy(client, f"{path}/lock"))
+
+    def release(holder):
+        wait_until(lambda: not contenders(client, f"{path}/lock")[-1].startswith("lock-"))
+        client.delete(holder)
+
+    job = PeriodicJob(client, path, catch_up=True)
+    set_clock(noon(-1))
+    with pytest.raises(ZeroDivisionError):
+        job.run_once(3, lambda _: 1 / 0)
+    set_clock(noon(-1) + timedelta(seconds=3))
+    assert job.run_once(3, work) and len(ledger) == 2
+
+
+@pytest.mark.parametrize(("code", "state"), [(0, "stopped"), (1, "running")])
+def test_work_that_exits_with_an_error_has_crashed(client, path, code, state):
+    job = PeriodicJob(client, path)
+    with pytest.raises(SystemExit):
+        job.run_once("1", lambda _: sys.exit(code))
+    assert job.status().state == state
 
 
 @pytest.mark.parametrize("other_period", ["1", "2"])

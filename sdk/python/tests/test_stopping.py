@@ -1,12 +1,14 @@
 """Stop callbacks, shutdown and cancellation."""
 
 import asyncio
+import signal
 import threading
+import time
 
 import anyio
 import pytest
 from quorate_locks import Election, Lock, LockLost, Stopped
-from support import LIMIT_S, record, revoke, take, wait_for_children
+from support import LIMIT_S, occupy, record, revoke, take, wait_for_children
 
 
 def test_a_blocked_callback_delays_only_the_release(client, path, spawn):
@@ -43,6 +45,22 @@ def test_shutdown_stops_the_holder_and_the_waiters_of_one_object(client, path, s
     with pytest.raises(Stopped):
         take(lock)
     assert take(Lock(client, path))
+
+
+def test_a_signal_that_another_thread_receives_ends_the_main_threads_wait(client, path, spawn):
+    def send():
+        wait_for_children(client, path, 2)
+        signal.raise_signal(signal.SIGUSR1)
+
+    lock = Lock(client, path)
+    occupy(client, path)
+    previous = signal.signal(signal.SIGUSR1, lambda *_: lock.shutdown())
+    started_at = time.monotonic()
+    spawn(send)
+    with pytest.raises(Stopped):
+        take(lock, LIMIT_S)
+    signal.signal(signal.SIGUSR1, previous)
+    assert time.monotonic() - started_at < LIMIT_S
 
 
 def catch_stopped(lease):

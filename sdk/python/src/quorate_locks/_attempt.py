@@ -31,6 +31,9 @@ from ._session import RETRY_S
 from ._target import Target
 from ._tenure import FAILED, UNCONFIRMED, Tenure
 
+# Even after a shutdown or its wait limit, a call waits this long for its result. That suffices for a new session.
+_RECORD_S = 3.0
+
 
 class JobRun(Lease):
     """The lease of one attempt at a job's period."""
@@ -59,8 +62,8 @@ class Attempt:
         self._decided, self._has_settled = Latch(), Signal(self._loop)
         # The attempt that may be recorded as begun, and when it began.
         self._run: Run | None = None
-        self._created_ms, self._began_at = 0, 0.0
-        self._is_done = False
+        self._created_ms, self._began_at, self._ended_at = 0, 0.0, 0.0
+        self._is_done = self._has_crashed = False
         # The decision under the lock, once it is stored.
         self.verdict: Verdict | None = None
         # The call does not wait for the lock; the work was called.
@@ -90,7 +93,8 @@ class Attempt:
                     self._start()
                     self._decided.wait(None)
                 if run := self._enter(lease):
-                    result = self._work(JobRun(self._tenure, run))
+                    with self._working():
+                        result = self._work(JobRun(self._tenure, run))
                     if isinstance(result, Awaitable):
                         self.defect = TypeError("the work is asynchronous: use run_once_async or run_async")
                         raise self.defect
@@ -105,7 +109,8 @@ class Attempt:
                     self._start()
                     await self._decided.wait_async(None)
                     if run := self._enter(lease):
-                        await self._work(AsyncJobRun(self._tenure, run))
+                        with self._working():
+                            await self._work(AsyncJobRun(self._tenure, run))
             while self._awaits_record():
                 await self._tenure.left.wait_async(RETRY_S)
             self._conclude()
@@ -123,6 +128,17 @@ class Attempt:
             raise self.defect
         self.has_started = self._run is not None
         return self._run
+
+    @contextlib.contextmanager
+    def _working(self) -> Iterator[None]:
+        try:
+            yield
+        except SystemExit as error:
+            self._has_crashed = bool(error.code)
+            raise
+        finally:
+            self._ended_at = now()
+            self._plan.extend(self._ended_at - self._began_at)
 
     @contextlib.contextmanager
     def _catch(self) -> Iterator[None]:
@@ -143,8 +159,9 @@ class Attempt:
     def _awaits_record(self) -> bool:
         """Finished work waits for its record as the call would for the lock, because the program may exit next."""
         tenure = self._tenure
-        is_pending = self.has_started and not (self._is_done or tenure.left.is_open) and self._plan.left_s != 0
-        return is_pending and not (tenure.target.is_shut_down or _nesting.is_enclosing_endangered())
+        if not self.has_started or self._is_done or tenure.left.is_open or _nesting.is_enclosing_endangered():
+            return False
+        return now() < self._ended_at + _RECORD_S or not (tenure.target.is_shut_down or self._plan.left_s == 0)
 
     def _conclude(self) -> None:
         if self.has_started and not self._is_done:
@@ -232,10 +249,12 @@ class Attempt:
                 return self._fail(error)
 
     def _outcome(self) -> Outcome | None:
-        """Returns None if the work has stopped for the loss of a lock. The next holder then counts a lost attempt."""
+        """Returns None after a crash, or a stop for the loss of a lock. The next holder then counts a lost attempt."""
         tenure, outer = self._tenure, self._tenure.stopped_by
         if not tenure.failure:
             return Outcome("done")
+        if self._has_crashed and not tenure.is_signalled:
+            return None
         if tenure.cause == FAILED:
             # Rust's parser rejects a lone surrogate, as in the name of a file that is not UTF-8.
             return Outcome("failed", tenure.failure.encode(errors="backslashreplace").decode())

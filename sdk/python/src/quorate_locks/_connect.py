@@ -45,6 +45,7 @@ def connect(
             if startup.runtime.connection.is_closed:  # The caller's `connection_retry` has given up.
                 raise
             log.warning("%s; still connecting in the background", error)
+            startup.runtime.connection.retries_login = True
             if ticket:
                 ticket.follow(startup.client)
             start_thread("startup", _finish_later, startup, settings, ticket)

@@ -120,6 +120,8 @@ class Connection:
         self.negotiated_s = self.received_at = 0.0
         # A longer session sends heartbeats and replaces a connection as promptly as one with this timeout.
         self.pace_s = math.inf
+        # A connection that ends during the first login is retried, because no caller of `connect` waits for the error.
+        self.retries_login = False
         self._dial: tuple[Future[socket.socket], tuple[str, int]] | None = None
         self._preferred: Server | None = None
         self._link: socket.socket | None = None
@@ -218,7 +220,8 @@ class Connection:
             self._log_in(host, timeout)
         except exceptions.AuthFailedError as error:
             # Old ZooKeeper servers do reject a login that way, so the first one counts unless `move` has ended it.
-            if isinstance(error.__cause__, exceptions.ConnectionDropped) and (self._preferred or self.negotiated_s):
+            may_retry = self.retries_login or self._preferred or self.negotiated_s
+            if may_retry and isinstance(error.__cause__, exceptions.ConnectionDropped):
                 raise error.__cause__ from None
             raise
 

@@ -40,7 +40,9 @@ class JobSession:
             if self._second and (self._second.runtime.pid != os.getpid() or self._second.runtime.connection.is_closed):
                 self._close()
             if not self._second:
-                self._second = Startup(self._settings.sibling(timeout=_TIMEOUT_S, auth_data=first.auth_data.copy()))
+                # kazoo removes a SASL login from its `auth_data`.
+                logins = first.auth_data.union(self._settings.options.get("auth_data") or ())
+                self._second = Startup(self._settings.sibling(timeout=_TIMEOUT_S, auth_data=logins), retries_login=True)
                 self._second.runtime.connection.pace_s = self._settings.options["timeout"]
                 if self._ticket:
                     self._ticket.follow(self._second.client, JOB)

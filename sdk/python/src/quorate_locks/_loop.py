@@ -8,6 +8,7 @@ import contextlib
 import heapq
 import inspect
 import logging
+import math
 import queue
 import threading
 import time
@@ -138,9 +139,12 @@ class Latch:
         gate = threading.Lock()
         gate.acquire()
         self._listeners.append(listener := gate.release)
+        # Only the main thread runs signal handlers, and a signal that another thread receives does not wake it.
+        step_s = _IDLE_S if threading.current_thread() is threading.main_thread() else threading.TIMEOUT_MAX
+        deadline = math.inf if timeout_s is None else now() + timeout_s
         try:
-            if not self.is_open:
-                gate.acquire(timeout=-1 if timeout_s is None else min(timeout_s, threading.TIMEOUT_MAX))
+            while not self.is_open and (left_s := deadline - now()) > 0:
+                gate.acquire(timeout=min(left_s, step_s))
         finally:
             self._listeners.remove(listener)
         return self.is_open

@@ -28,6 +28,7 @@ _NOTICES = {
     "missed": "%s: no host has run %s in time; a period runs late by its name, or with catch_up=True",
     "abandoned": "%s: leaving %s unfinished, because a later period is due",
     "postponed": "%s: leaving %s to a later call, because the pause after the last attempt has not ended",
+    "served": "%s: %s did not run under that name, because a run on the earlier schedule covered most of it",
     "forgotten": "%s: the record no longer holds the outcome of %s, which may be unfinished",
 }
 
@@ -96,6 +97,11 @@ class Plan:
     def left_s(self) -> float | None:
         """What is left of the wait limit, if there is one."""
         return None if self._deadline is None else max(0.0, self._deadline - now())
+
+    def extend(self, work_s: float) -> None:
+        """The work's time does not count towards the wait limit."""
+        if self._deadline:
+            self._deadline += work_s
 
     def end(self, has_succeeded: bool) -> None:
         self._cadence.on_return(int(now() * 1000), has_succeeded)

@@ -39,7 +39,7 @@ class Settings:
 class Startup:
     """A client on its way to its first session."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, retries_login: bool = False) -> None:
         options, self._tls, self._failure = settings.options, settings.tls, f"cannot connect to {settings.servers}"
         handler = options.get("handler") or SequentialThreadingHandler()
         self._causes = Causes(options.get("logger") or logging.getLogger("kazoo.client"))
@@ -52,7 +52,7 @@ class Startup:
         except ValueError as error:
             raise InvalidSettings(f"{self._failure}: {error}: use HOST:PORT,HOST:PORT") from error
         self.runtime = Runtime.of(self.client, settings.servers)
-        self.runtime.leaves_handshakes = True
+        self.runtime.leaves_handshakes, self.runtime.connection.retries_login = True, retries_login
         self._connected = self.runtime.connection.start()
         self.runtime.start()
 
