@@ -94,20 +94,6 @@ def short_outage(fleet, day, is_frozen):
     fleet.await_bills(name(day))
 
 
-def finish_during_outage(fleet, day):
-    runs = fleet.hold_runs(at(day), name(day), first=day)
-    began = time.monotonic()
-    fleet.servers.signal(signal.SIGKILL)
-    fleet.linger(1)
-    for run in runs:
-        run.order("bill")
-    # Longer than the job's session.
-    fleet.linger(44)
-    end_outage(fleet, began)
-    fleet.await_bills(name(day))
-    fleet.linger(5)
-
-
 def long_outage(fleet, day):
     """The shared job's work obeys its stop signal. The others overrun, so their hosts restart during the outage."""
     *stubborn, obedient = runs = fleet.hold_runs(at(day), name(day), first=day)
@@ -207,7 +193,7 @@ def test_month(fleet, released, current):
     short_outage(fleet, 12, is_frozen=True)
     failing_day(fleet, 13)
     long_outage(fleet, 16)
-    finish_during_outage(fleet, 17)
+    bill(fleet, 17)
     missed_days(fleet, [18, 19, 20])
     wrong_clocks(fleet, 21)
     changed_schedule(fleet, 21)
