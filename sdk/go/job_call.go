@@ -236,6 +236,7 @@ var noticeMessages = map[rules.NoticeKind]string{
 	rules.NoticeMissed:    "the job has missed periods; WithCatchUp or RunOnceFor runs them",
 	rules.NoticeAbandoned: "the job leaves a period unfinished; WithCatchUp or RunOnceFor runs it again",
 	rules.NoticePostponed: "the job postpones a period that is pausing between attempts",
+	rules.NoticeServed:    "a period did not run under its name, because a run on the earlier schedule covered most of it",
 	rules.NoticeForgotten: "the outcome of the job's unfinished periods is now unknown",
 }
 

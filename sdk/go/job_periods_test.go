@@ -103,12 +103,15 @@ func TestADonePeriodCostsOneRead(t *testing.T) {
 }
 
 func TestTheHistoryHasTheACLOfItsJob(t *testing.T) {
-	conn, acl := start(t), zk.DigestACL(zk.PermAll, "user", "password")
+	conn := start(t)
 	check(t, conn.AddAuth("digest", []byte("user:password")), nil)
-	_, err := conn.Create("/job", nil, zk.FlagPersistent, acl)
-	check(t, errors.Join(err, errorOf(NewPeriodicJob(conn, "/job").RunOnceFor(background, "1", succeed))), nil)
-	if got, _, err := conn.GetACL("/job/periods"); !slices.Equal(got, acl) {
-		t.Errorf("got %v, %v", got, err)
+	for path, perms := range map[string]int32{"/job": zk.PermAll, "/masked": zk.PermAll &^ zk.PermAdmin} {
+		_, err := conn.Create(path, nil, zk.FlagPersistent, zk.DigestACL(perms, "user", "password"))
+		check(t, errors.Join(err, errorOf(NewPeriodicJob(conn, path).RunOnceFor(background, "1", succeed))), nil)
+		acl, _, err := conn.GetACL(path)
+		if got, _, _ := conn.GetACL(path + "/periods"); err != nil || !slices.Equal(got, acl) {
+			t.Errorf("%s: got %v, %v", path, got, err)
+		}
 	}
 }
 

@@ -98,17 +98,34 @@ func (s *jobStore) commit(conditions ...any) error {
 		writeLatest = &zk.CheckVersionRequest{Path: s.job.path, Version: s.Version}
 	}
 	if s.history == nil {
-		// A job that an operator has protected stays protected. Without the ADMIN permission, digests are masked.
-		acl, _, err := s.conn.GetACL(s.job.path)
-		if isTransient(err) {
+		acl, err := s.inheritedACL()
+		if err != nil {
 			return err
-		} else if err != nil || slices.ContainsFunc(acl, func(it zk.ACL) bool { return it.Scheme == "digest" && strings.HasSuffix(it.ID, ":x") }) {
-			acl = s.job.lock.acl
 		}
 		writeHistory = &zk.CreateRequest{Path: s.historyPath(), Data: history, Acl: acl}
 	}
 	_, err := s.conn.Multi(append(conditions, writeHistory, writeLatest)...)
 	return err
+}
+
+// inheritedACL keeps a job protected that an operator has protected. Without the ADMIN permission its digests are masked,
+// and this client's own login takes their place, unless the client may be writing without one.
+func (s *jobStore) inheritedACL() ([]zk.ACL, error) {
+	acl, _, err := s.conn.GetACL(s.job.path)
+	if isTransient(err) {
+		return nil, err
+	}
+	isMasked := func(it zk.ACL) bool { return it.Scheme == "digest" && strings.HasSuffix(it.ID, ":x") }
+	needsNoLogin := func(it zk.ACL) bool { return (it.Scheme == "world" || it.Scheme == "ip") && it.Perms&zk.PermWrite != 0 }
+	if err != nil || slices.ContainsFunc(acl, isMasked) && slices.ContainsFunc(acl, needsNoLogin) {
+		return s.job.lock.acl, nil
+	}
+	for at, it := range acl {
+		if isMasked(it) {
+			acl[at] = zk.AuthACL(it.Perms)[0]
+		}
+	}
+	return acl, nil
 }
 
 // isConflict returns true if a commit has failed because a znode has changed since the read.

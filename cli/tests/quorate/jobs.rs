@@ -99,6 +99,7 @@ fn missed_days_are_reported_and_run_by_name_or_by_catching_up() {
             expected
         );
     }
+    invoke("--period 20991231 --force ", "", 125);
     assert_names(
         &invoke("--period yesterday ", "", 125),
         &["yesterday", &days[0]],

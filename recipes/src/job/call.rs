@@ -3,6 +3,7 @@
 //! [`PeriodicJob`] and `quorate lock --every` repeat the same pass: [`JobCall::peek`], and if that needs the lock,
 //! [`JobCall::begin`] under it.
 
+use std::cmp::Ordering;
 use std::time::{Duration, SystemTime};
 
 use quorate_client::Client;
@@ -20,7 +21,7 @@ use crate::lock::acquire::Acquire;
 use crate::lock::layout::naming::Role;
 use crate::lock::layout::stop_reason::StopReason;
 use crate::shared::waiting;
-use crate::{Error, Every, Lease, PeriodicJob};
+use crate::{Error, Every, JobStatus, Lease, PeriodicJob};
 
 /// Shorter periods keep the client's own session, because a longer one would delay the retry of a crashed run too much.
 pub const LONG_LEASE_FROM: Duration = Duration::from_secs(60);
@@ -348,8 +349,7 @@ impl JobCall {
 
     /// Rejects a name that belongs neither to the call's schedule nor to the history, and is probably misspelt.
     fn check_name(&self, record: &Record) -> Result<(), Error> {
-        let (Some(every), Some(name), false) = (self.call.every, &self.call.name, self.call.force)
-        else {
+        let (Some(every), Some(name)) = (self.call.every, &self.call.name) else {
             return Ok(());
         };
         let utc = Offsets::default();
@@ -357,10 +357,12 @@ impl JobCall {
             .history
             .iter()
             .any(|it| it.find(&Period::named(name), &utc).is_some());
-        let is_latest = record
-            .latest
-            .iter()
-            .any(|it| compare(&it.period, name).is_eq());
+        // A name of the program's own calendar is only known to be earlier than the latest run.
+        let is_latest = |it: &JobStatus| match compare(name, &it.period) {
+            Ordering::Less => self.call.force,
+            order => order.is_eq(),
+        };
+        let is_latest = record.latest.iter().any(is_latest);
         if has_entry || is_latest || every.named(name).is_some() {
             return Ok(());
         }
@@ -425,6 +427,9 @@ fn warning(Notice { kind, first, last }: &Notice) -> String {
         ),
         NoticeKind::Postponed => format!(
             "not catching up on {periods} yet, because the pause between attempts is not over"
+        ),
+        NoticeKind::Served => format!(
+            "{periods} did not run under that name, because a run on the earlier schedule covered most of it"
         ),
         NoticeKind::Forgotten => {
             format!("the record no longer tells whether {periods} ran: check your own records")

@@ -2,7 +2,7 @@
 //!
 //! Requests are repeated through an outage, also in a new session. Every write is conditional on the versions of both.
 
-use quorate_client::{AclEntry, Client, Outcome, Reason};
+use quorate_client::{AclEntry, Client, Outcome, Perms, Reason};
 
 use crate::job::rules::history::History;
 use crate::job::rules::latest::JobStatus;
@@ -119,7 +119,7 @@ impl Store {
                     return Ok(result);
                 }
                 Err(Error::Client(error)) if is_conflict(&error) => {
-                    retry.pause_if_refused(&error).await
+                    retry.pause_if_refused(&error).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -187,16 +187,29 @@ impl Store {
         })
     }
 
-    /// Returns the ACL of the job's znode, which an operator may have set, unless the servers hide a part of it.
+    /// Returns the ACL of the job's znode, which an operator may have set. Without the ADMIN permission its digests are
+    /// masked, and this client's own login takes their place, unless the client may be writing without one.
     async fn inherited_acl(&self) -> Result<Vec<AclEntry>, Error> {
-        let is_masked = |it: &AclEntry| {
-            it.scheme.as_deref() == Some("digest") && it.id.iter().any(|id| id.ends_with(":x"))
+        let acl = match waiting::read(&self.client, || self.client.acl(&self.path)).await {
+            Err(error) if error.is(Reason::NoAuth) => return Ok(self.acl.clone()),
+            read => read?.0,
         };
-        match waiting::read(&self.client, || self.client.acl(&self.path)).await {
-            Ok((acl, _)) if !acl.iter().any(is_masked) => Ok(acl),
-            Err(error) if !error.is(Reason::NoAuth) => Err(error.into()),
-            _ => Ok(self.acl.clone()),
+        let is_masked =
+            |it: &AclEntry| matches!(it.grantee(), ("digest", id) if id.ends_with(":x"));
+        let needs_no_login = |it: &AclEntry| {
+            matches!(it.grantee().0, "world" | "ip") && it.perms.intersects(Perms::WRITE)
+        };
+        if acl.iter().any(is_masked) && acl.iter().any(needs_no_login) {
+            return Ok(self.acl.clone());
         }
+        let unmasked = |it: AclEntry| {
+            if is_masked(&it) {
+                AclEntry::new(it.perms, "auth", "")
+            } else {
+                it
+            }
+        };
+        Ok(acl.into_iter().map(unmasked).collect())
     }
 }
 

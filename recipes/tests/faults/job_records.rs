@@ -179,6 +179,23 @@ async fn the_second_session_has_the_settings_and_the_lifetime_of_the_first() {
 }
 
 #[tokio::test]
+async fn the_history_of_a_protected_job_is_protected_without_the_admin_permission() {
+    let (server, client) = start().await;
+    client.authenticate("digest", "app:secret").await.unwrap();
+    let perms = Perms::READ.union(Perms::WRITE).union(Perms::CREATE);
+    let acl = [AclEntry::new(perms, "digest", &digest_id(b"app:secret"))];
+    client.create(PATH, "").acl(acl).await.unwrap();
+    assert!(
+        PeriodicJob::new(&client, PATH)
+            .run_period("1", nothing)
+            .await
+            .unwrap()
+    );
+    let refused = connect(&server).await.set("/job/periods", "").await;
+    assert!(refused.unwrap_err().is(quorate_client::Reason::NoAuth));
+}
+
+#[tokio::test]
 async fn a_short_period_keeps_the_ordinary_lease() {
     let ((_server, client), shutdown) = (start().await, CancellationToken::new());
     let job = PeriodicJob::new(&client, PATH).shutdown(shutdown.clone());

@@ -196,6 +196,10 @@ def test_the_history_is_protected_like_the_job(connect, path):
     client, acl = connect(auth_data=[("digest", "bob:secret")]), [make_digest_acl("bob", "secret", all=True)]
     client.create(path, acl=acl)
     assert PeriodicJob(client, path).run_once("1", lambda _: None) and client.get_acls(f"{path}/periods")[0] == acl
+    masked = f"{path}-without-admin"
+    client.create(masked, acl=[make_digest_acl("bob", "secret", read=True, write=True, create=True)])
+    assert PeriodicJob(client, masked).run_once("1", lambda _: None)
+    assert client.get_acls(f"{masked}/periods")[0] == client.get_acls(masked)[0]
     client.create(f"{path}-closed/lock", makepath=True)
     client.set_acls(f"{path}-closed", [make_acl("world", "anyone", read=True, write=True)])
     with pytest.raises(NoAuthError, match="CREATE"):

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_recipes::internal::{JobCall, Step, Turn};
 use quorate_recipes::{Cause, Error, JobRun, Lease, Mutex, PeriodicJob};
+use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use self::invocation::Invocation;
@@ -16,11 +17,11 @@ pub(super) use self::invocation::Job;
 use super::options::CONNECT_MIN;
 use super::turn::{Ended, NOT_OBTAINED, Turns, Waited};
 use super::{escaped, failure, hold};
+use crate::online::signals::ended_by;
 use crate::online::verb::*;
 
 /// A waiting invocation reads the record at least this often, because a clock may have been corrected.
 const LOOK: Duration = Duration::from_secs(60);
-const NOT_RUN: Exit = Exit::Command(125);
 
 struct Runner<'a> {
     cli: &'a Cli,
@@ -148,19 +149,15 @@ impl Runner<'_> {
             }
             Some(Err(error)) if !matches!(error, Error::Lost { .. }) => return Err(failure(error)),
             // The command has not started, so the invocation can try again.
-            _ => {
-                return Ok(self
-                    .turns
-                    .told_to_end()
-                    .or(begun.is_none().then_some(NOT_RUN)));
-            }
+            Some(Err(_)) if !self.turns.signals.is_told => return Ok(None),
+            _ => return Ok(Some(self.signalled())),
         };
         if self.turns.signals.is_told {
             lease.relinquish_as(Cause::ShutDown, "shut down by a signal");
             self.turns
                 .give_back(run.finish(Err("not started".to_owned())))
                 .await;
-            return Ok(Some(self.turns.told_to_end().unwrap_or(NOT_RUN)));
+            return Ok(Some(self.signalled()));
         }
         if !std::mem::replace(&mut self.has_run, true) {
             self.warn_of_average_months();
@@ -179,10 +176,16 @@ impl Runner<'_> {
             self.failed.get_or_insert(exit);
             self.call.skip(run.period());
         }
+        let has_survived_hangup = exit == Exit::Command(0) && self.turns.told_to_end().is_none();
         Ok(match self.invocation.catches_up() && !is_stopped {
             // After a signal, the record tells whether any period is left.
-            true if self.turns.signals.is_told => Some(self.exit_after_signal(exit).await),
-            true => None,
+            true if self.turns.signals.is_told && !has_survived_hangup => {
+                Some(self.exit_after_signal(exit).await)
+            }
+            true => {
+                self.turns.go_on();
+                None
+            }
             false => Some(exit),
         })
     }
@@ -197,8 +200,13 @@ impl Runner<'_> {
                     step: Step::Done, ..
                 })),
             ) => last,
-            _ => self.turns.told_to_end().unwrap_or(NOT_RUN),
+            _ => self.signalled(),
         }
+    }
+
+    /// Returns the exit code for the signal that has interrupted a wait.
+    fn signalled(&self) -> Exit {
+        self.turns.told_to_end().unwrap_or(ended_by(Signal::HUP))
     }
 
     /// Handles a pass that has made no attempt.

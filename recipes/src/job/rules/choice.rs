@@ -61,11 +61,12 @@ impl Choice<'_> {
         let own = self.own_entry();
         let mut earlier = self.earlier();
         earlier.retain(|it| self.clock_wait_ms(&it.first(), runner.servers_ms) <= 0);
-        // A period that keeps failing goes after the call's own. So does one that keeps crashing, when catching up.
-        let has_priority =
-            |it: &Entry| it.attempt < call.attempts && !(call.catch_up && it.lost >= 2);
+        // A period that keeps failing goes after the call's own. So does one that keeps crashing or being stopped, when catching up.
+        let has_priority = |it: &Entry| {
+            it.attempt < call.attempts && !(call.catch_up && it.lost.max(it.stopped) >= 2)
+        };
         let (mut queue, mut rest): (Vec<_>, Vec<_>) = earlier.into_iter().partition(has_priority);
-        rest.sort_by_key(|it| it.attempt);
+        rest.sort_by_key(|it| u64::from(it.attempt) + u64::from(it.stopped));
         if is_open && (call.catch_up || queue.is_empty()) {
             queue.push(own.clone());
         }
@@ -73,9 +74,12 @@ impl Choice<'_> {
             queue.append(&mut rest);
         }
         if let Some(next) = queue.iter().find(|it| self.pause_ms(it, runner) == 0) {
-            if !call.catch_up && *next == own && own.began_ms == 0 {
-                let abandoned = self.started().map(|it| it.notice(NoticeKind::Abandoned));
+            if *next == own && own.began_ms == 0 {
+                let abandoned = self.started().filter(|_| !call.catch_up);
+                let abandoned = abandoned.map(|it| it.notice(NoticeKind::Abandoned));
                 self.notices.extend(abandoned);
+                self.notices
+                    .extend(self.history.served_before(&self.own, zone));
             }
             return Ok(next.first());
         }

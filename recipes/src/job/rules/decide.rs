@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::choice::Choice;
-use super::history::{History, Notice, NoticeKind, State, VERSION};
+use super::history::{Entry, History, Notice, NoticeKind, State, VERSION};
 use super::is_default;
 use super::latest::JobState;
 use super::record::{Record, Runner};
@@ -275,13 +275,12 @@ fn own_period(history: &History, call: &Call, zone: &Offsets) -> Period {
     let index = every.index_at(call.at_ms / 1000, zone);
     let (start, end) = (every.start(index, zone), every.start(index + 1, zone));
     let early_ms = EARLY_MS.min(200 * (end - start));
-    // A job whose last run began at the very end of its period is scheduled for that time, such as 23:59:59.
-    let last = history.entries.iter().rfind(|it| it.began_ms != 0);
-    let last_end = last
-        .and_then(|it| it.first().span(zone))
-        .map(|it| 1000 * it.end);
-    let lateness = last.zip(last_end).map(|(it, end_ms)| it.began_ms - end_ms);
-    let runs_late = lateness.is_some_and(|it| (-early_ms..60_000).contains(&it));
+    // A job whose last run began at the very end of its period is scheduled for that time, such as 23:59:59. A run that
+    // began long after its period shows nothing.
+    let lateness = |it: &Entry| Some(it.began_ms - 1000 * it.first().span(zone)?.end);
+    let runs = history.entries.iter().rev().filter(|it| it.began_ms != 0);
+    let last = runs.filter_map(lateness).find(|it| *it < 60_000);
+    let runs_late = last.is_some_and(|it| it >= -early_ms);
     let is_early = !call.is_loop && !runs_late && 1000 * end - call.at_ms <= early_ms;
     every.period(index + i64::from(is_early))
 }

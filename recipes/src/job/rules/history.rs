@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::is_default;
 use super::name::compare;
-use super::schedule::{LAST_SECOND, Period, Schedule};
+use super::schedule::{DAY, LAST_SECOND, Period, Schedule};
 use super::zone::Offsets;
 
 /// The version of the stored format. Other versions are refused.
@@ -74,6 +74,9 @@ pub(crate) struct Entry {
     /// The number of attempts that were lost.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) lost: u32,
+    /// The number of attempts that were stopped.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) stopped: u32,
     /// The servers' time at which the last attempt ended, or was found to be lost.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) ended_ms: i64,
@@ -125,6 +128,8 @@ pub(crate) enum NoticeKind {
     Postponed,
     /// These periods were unfinished, and their outcome is now unknown.
     Forgotten,
+    /// This period has not run under its own name, because one of another schedule has served it.
+    Served,
 }
 
 impl Entry {
@@ -323,6 +328,17 @@ impl History {
         }
         let at = self.insert(Entry::new(&every.period(first), more, zone));
         Some(self.entries[at].notice(NoticeKind::Missed))
+    }
+
+    /// Reports a date before `next` that a changed schedule has left out. Work that goes by the name would lose it.
+    pub(crate) fn served_before(&self, next: &Period, zone: &Offsets) -> Option<Notice> {
+        let every = next
+            .every
+            .filter(|it| it.seconds % DAY == 0 && next.index > 0)?;
+        let previous = every.period(next.index - 1);
+        let is_left_out = self.find(&previous, zone).is_some()
+            && self.find(&Period::named(&previous.name), zone).is_none();
+        is_left_out.then(|| Entry::new(&previous, 0, zone).notice(NoticeKind::Served))
     }
 
     /// Makes the outcome of `name` and all earlier periods unknown, unless they have an entry.

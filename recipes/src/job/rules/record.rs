@@ -225,6 +225,7 @@ impl Record {
             Outcome::Done => entry.complete(),
             Outcome::Stopped => {
                 (entry.state, entry.attempt) = (State::Stopped, entry.attempt.saturating_sub(1));
+                entry.stopped = entry.stopped.saturating_add(1);
             }
             Outcome::Failed(error) => {
                 (entry.state, entry.error) =

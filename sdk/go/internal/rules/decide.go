@@ -205,11 +205,14 @@ func (h *History) ownPeriod(call Call, zone Offsets) period {
 		return current
 	}
 	// A job whose last run began at the very end of its period is scheduled for that time, such as 23:59:59.
-	if last := h.last(func(it *entry) bool { return it.BeganMs != 0 }); last != nil && last.Every.exists() {
-		_, lastEnd := last.first().span(zone)
-		if lateness := last.BeganMs - 1000*lastEnd; -marginMs <= lateness && lateness < 60_000 {
-			return current
-		}
+	// A run that began long after its period shows nothing.
+	lateness := func(it *entry) int64 {
+		_, end := it.first().span(zone)
+		return it.BeganMs - 1000*end
+	}
+	last := h.last(func(it *entry) bool { return it.BeganMs != 0 && it.Every.exists() && lateness(it) < 60_000 })
+	if last != nil && lateness(last) >= -marginMs {
+		return current
 	}
 	return call.Every.period(current.index + 1)
 }
@@ -253,8 +256,11 @@ func (c *choice) choose() (period, Decision) {
 			}
 			continue
 		}
-		if started := c.started(); started != nil && !c.call.CatchUp && next == own && own.BeganMs == 0 {
-			c.notices = append(c.notices, started.notice(NoticeAbandoned))
+		if next == own && own.BeganMs == 0 {
+			if started := c.started(); started != nil && !c.call.CatchUp {
+				c.notices = append(c.notices, started.notice(NoticeAbandoned))
+			}
+			c.notices = append(c.notices, c.servedBefore(c.own, c.zone)...)
 		}
 		return next.first(), Decision{Kind: Run}
 	}
@@ -284,14 +290,16 @@ func (c *choice) queue(own *entry, isOpen bool) (queue []*entry) {
 	for _, it := range c.earlier() {
 		switch {
 		case c.clockWaitMs(it.first()) > 0:
-		case it.Attempt < c.call.Attempts && !(c.call.CatchUp && it.Lost >= 2):
+		case it.Attempt < c.call.Attempts && !(c.call.CatchUp && max(it.Lost, it.Stopped) >= 2):
 			queue = append(queue, it)
 		default:
-			// A period that keeps failing goes after the call's own. So does one that keeps crashing, when catching up.
+			// A period that keeps failing goes after the call's own. So does one that keeps crashing or being stopped, when catching up.
 			rest = append(rest, it)
 		}
 	}
-	slices.SortStableFunc(rest, func(a, b *entry) int { return cmp.Compare(a.Attempt, b.Attempt) })
+	slices.SortStableFunc(rest, func(a, b *entry) int {
+		return cmp.Compare(int64(a.Attempt)+int64(a.Stopped), int64(b.Attempt)+int64(b.Stopped))
+	})
 	if isOpen && (c.call.CatchUp || len(queue) == 0) {
 		queue = append(queue, own)
 	}

@@ -56,6 +56,7 @@ type entry struct {
 	// Attempt counts the attempts, except those that were stopped.
 	Attempt uint32 `json:"attempt,omitzero"`
 	Lost    uint32 `json:"lost,omitzero"`
+	Stopped uint32 `json:"stopped,omitzero"`
 	// EndedMs is the servers' time at which the last attempt ended, or was found to be lost.
 	EndedMs int64 `json:"endedMs,omitzero"`
 	// BeganMs is when the last attempt began, by its runner's clock.
@@ -99,6 +100,8 @@ const (
 	NoticePostponed NoticeKind = "postponed"
 	// NoticeForgotten means that the periods were unfinished, and that their outcome is now unknown.
 	NoticeForgotten NoticeKind = "forgotten"
+	// NoticeServed means that the period has not run under its own name, because one of another schedule has served it.
+	NoticeServed NoticeKind = "served"
 )
 
 // newEntry returns an entry without attempts, for first and more further periods.
@@ -311,6 +314,19 @@ func (h *History) scheduleNames(every Schedule, zone Offsets) {
 			}
 		}
 	}
+}
+
+// servedBefore reports a date before next that a changed schedule has left out. Work that goes by the name would lose it.
+func (h *History) servedBefore(next period, zone Offsets) []Notice {
+	if !next.every.exists() || next.every.Seconds%Day != 0 || next.index == 0 {
+		return nil
+	}
+	previous := next.every.period(next.index - 1)
+	served, _ := h.find(previous, zone)
+	if named, _ := h.find(period{name: previous.name}, zone); served < 0 || named >= 0 {
+		return nil
+	}
+	return []Notice{{NoticeServed, previous.name, previous.name}}
 }
 
 // forgetUpTo makes the outcome of name and all earlier periods unknown, unless they have an entry.

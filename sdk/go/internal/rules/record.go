@@ -158,7 +158,7 @@ func (r *Record) Finish(name string, runner *Runner, outcome Outcome, tookMs int
 	case Done:
 		e.complete()
 	case Stopped:
-		e.Attempt = decreased(e.Attempt)
+		e.Attempt, e.Stopped = decreased(e.Attempt), increased(e.Stopped)
 	case Failed:
 		e.Error = truncated(outcome.Error, entryErrorCharsMax)
 	}

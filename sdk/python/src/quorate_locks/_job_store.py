@@ -7,7 +7,7 @@ from typing import Any
 from kazoo import exceptions
 from kazoo.protocol import serialization as wire
 from kazoo.protocol.paths import normpath
-from kazoo.security import OPEN_ACL_UNSAFE
+from kazoo.security import ACL, AUTH_IDS, OPEN_ACL_UNSAFE, Permissions
 
 from . import _layout
 from ._directory import outcome
@@ -89,11 +89,16 @@ class JobStore:
         self.record.version, self._stored = second.version if is_latest_new else version, encoded
 
     async def _history_acl(self) -> Any:
-        """A job that an operator has protected stays protected. Servers mask digests without the ADMIN permission."""
+        """A job that an operator has protected stays protected.
+
+        Without the ADMIN permission its digests are masked, and this client's own login takes their place, unless the
+        client may be writing without one.
+        """
         with contextlib.suppress(exceptions.NoAuthError):
             acl, _ = await self._requests.send(wire.GetACL(self._path))
-            if not any(it.id.scheme == "digest" and it.id.id.endswith(":x") for it in acl):
-                return acl
+            masked = [it for it in acl if it.id.scheme == "digest" and it.id.id.endswith(":x")]
+            if not (masked and any(it.id.scheme in ("world", "ip") and it.perms & Permissions.WRITE for it in acl)):
+                return [ACL(it.perms, AUTH_IDS) if it in masked else it for it in acl]
         return self._acl
 
     def _get(self, path: str) -> Response:

@@ -36,6 +36,8 @@ scenarios![
     every_host_follows_the_stored_zone,
     months_follow_a_named_zone,
     an_early_call_belongs_to_the_next_period,
+    a_date_that_a_changed_offset_leaves_out_is_reported,
+    a_period_that_hangs_until_it_is_stopped_does_not_block_later_ones,
     a_changed_schedule_repeats_nothing,
     a_wrong_clock_harms_only_its_host,
     wrong_servers_delay_a_period_or_refuse_it,
@@ -334,7 +336,41 @@ fn an_early_call_belongs_to_the_next_period() -> World {
     world.now_ms = ms("2026-03-04T23:59:59Z");
     world.old_host("2026-03-04", "done");
     world.now_ms += DAY;
-    assert_eq!(world.run(HOST, &daily()), ["2026-03-05"]);
+    assert_eq!(world.attempt(HOST, &daily(), failed()), "2026-03-05");
+    world.now_ms += DAY / 2;
+    world.run(HOST, &named("2026-03-05"));
+    world.now_ms += DAY / 2;
+    assert_eq!(world.run(HOST, &daily()), ["2026-03-06"]);
+    world
+}
+
+fn a_date_that_a_changed_offset_leaves_out_is_reported() -> World {
+    let mut world = World::at("2026-03-01T20:00Z");
+    world.run(HOST, &every(DAY, 20 * HOUR));
+    for expected in [&[][..], &["2026-03-03"], &["2026-03-04"]] {
+        world.now_ms += DAY;
+        assert_eq!(world.run(HOST, &daily()), expected);
+    }
+    assert_eq!(
+        noticed(&mut world, NoticeKind::Served),
+        ["2026-03-02 2026-03-02"]
+    );
+    world
+}
+
+fn a_period_that_hangs_until_it_is_stopped_does_not_block_later_ones() -> World {
+    let (mut world, call) = (World::at("2026-03-01T01:00Z"), catching_up(daily()));
+    for _ in 0..2 {
+        assert_eq!(
+            world.attempt(HOST, &call, Some(Outcome::Stopped)),
+            "2026-03-01"
+        );
+        world.now_ms += DAY;
+    }
+    assert_eq!(
+        world.run(HOST, &call),
+        ["2026-03-02", "2026-03-03", "2026-03-01"]
+    );
     world
 }
 

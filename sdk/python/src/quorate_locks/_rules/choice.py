@@ -54,17 +54,19 @@ class Choice:
         rest: list[Entry] = []
         for it in self._earlier(own):
             if self._clock_wait_ms(it.first(), runner.servers_ms) <= 0:
-                # A period that keeps failing goes after the call's own. So does one that crashes, when catching up.
-                (queue if it.attempt < call.attempts and not (call.catch_up and it.lost >= 2) else rest).append(it)
+                # A period that keeps failing goes after the call's own. So does one that never ends, when catching up.
+                never_ends = call.catch_up and max(it.lost, it.stopped) >= 2
+                (queue if it.attempt < call.attempts and not never_ends else rest).append(it)
         if is_open and (call.catch_up or not queue):
             queue.append(own)
         if call.catch_up or not queue:
-            queue += sorted(rest, key=lambda it: it.attempt)
+            queue += sorted(rest, key=lambda it: it.attempt + it.stopped)
         pauses = [self._pause_ms(it, runner) for it in queue]
         if 0 in pauses:
             chosen = queue[pauses.index(0)]
-            if not call.catch_up and chosen == own and not own.began_ms:
-                self.notices += [it.notice("abandoned") for it in self._started(own)]
+            if chosen == own and not own.began_ms:
+                self.notices += [it.notice("abandoned") for it in self._started(own) if not call.catch_up]
+                self.notices += history.served_before(self.own, self.zone)
             return chosen.first()
         if pauses and (call.is_loop or is_open):
             return Wait(min(pauses), "pause")

@@ -94,7 +94,9 @@ def _own_period(history: History, call: Call, zone: Offsets) -> Period:
     start, end = every.start(index, zone), every.start(index + 1, zone)
     early_ms = min(EARLY_MS, 200 * (end - start))
     # A job whose last run began at the very end of its period is scheduled for that time, such as 23:59:59.
-    last = next((it for it in reversed(history.entries) if it.began_ms), None)
-    runs_late = last and (span := last.first().span(zone)) and -early_ms <= last.began_ms - 1000 * span.end < 60_000
+    # A run that began long after its period shows nothing.
+    runs = ((it.began_ms, it.first().span(zone)) for it in reversed(history.entries) if it.began_ms)
+    lateness = (began_ms - 1000 * span.end for began_ms, span in runs if span)
+    runs_late = next((it >= -early_ms for it in lateness if it < 60_000), False)
     is_early = not call.is_loop and not runs_late and 1000 * end - call.at_ms <= early_ms
     return every.period(index + is_early)

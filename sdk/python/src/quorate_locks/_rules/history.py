@@ -8,7 +8,7 @@ from typing import Any, Literal, NamedTuple
 from . import codec
 from .name import order
 from .schedule import Period, Schedule
-from .zone import LAST_SECOND, Offsets
+from .zone import DAY, LAST_SECOND, Offsets
 
 # The version of the stored format. Other versions are refused.
 VERSION = 1
@@ -18,7 +18,7 @@ _ENTRIES_MAX = 100
 
 # A lost attempt may still record its result, until the next attempt begins.
 State = Literal["missed", "running", "stopped", "failed", "lost", "done"]
-NoticeKind = Literal["missed", "abandoned", "postponed", "forgotten"]
+NoticeKind = Literal["missed", "abandoned", "postponed", "forgotten", "served"]
 
 
 class Notice(NamedTuple):
@@ -51,9 +51,10 @@ class Entry:
     # The stretch in Unix seconds, for readers without a calendar. No decision uses these two.
     start: int = 0
     end: int = 0
-    # The number of attempts, except those that were stopped, and the number that were lost.
+    # The number of attempts, except those that were stopped, and the numbers that were lost and stopped.
     attempt: int = 0
     lost: int = 0
+    stopped: int = 0
     # The servers' time at which the last attempt ended, or was found to be lost.
     ended_ms: int = 0
     # When the last attempt began, by its runner's clock.
@@ -115,7 +116,7 @@ class Entry:
             return False
         return (
             bool(self.period)
-            and min(self.index, self.more, self.attempt, self.lost, self.token) >= 0
+            and min(self.index, self.more, self.attempt, self.lost, self.stopped, self.token) >= 0
             and self.index + self.more <= (self.every.index_max() if self.every else 0)
             and all(0 <= it <= 1000 * LAST_SECOND for it in (self.began_ms, self.ended_ms))
         )
@@ -224,6 +225,14 @@ class History:
         is_served = 2 * (reach.end - span.start) > min(reach.length, span.length) or last.is_same(following, zone)
         more = last.index - is_served - first
         return [self._insert(Entry.new(every.period(first), more, zone)).notice("missed")] if more >= 0 else []
+
+    def served_before(self, following: Period, zone: Offsets) -> list[Notice]:
+        """Reports a date before `following` that a changed schedule has left out, which work by name would lose."""
+        if not (every := following.every) or every.seconds % DAY or not following.index:
+            return []
+        previous = every.period(following.index - 1)
+        is_left_out = self.find(previous, zone) and not self.find(Period(previous.name), zone)
+        return [Notice("served", previous.name, previous.name)] if is_left_out else []
 
     def forget_up_to(self, name: str) -> None:
         """Makes the outcome of `name` and all earlier periods unknown, unless they have an entry."""

@@ -86,7 +86,7 @@ class Record:
             case "done":
                 _complete(entry)
             case "stopped":
-                entry.attempt = max(0, entry.attempt - 1)
+                entry.attempt, entry.stopped = max(0, entry.attempt - 1), min(entry.stopped + 1, 2**32 - 1)
             case "failed":
                 entry.error = outcome.error[:_ENTRY_ERROR_CHARS_MAX]
         if latest and latest.token == runner.token:

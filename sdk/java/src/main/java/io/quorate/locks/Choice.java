@@ -57,11 +57,15 @@ final class Choice {
         Period current = every.period(every.indexAt(call.atMs() / 1000, zone));
         long earlyMs = Math.min(EARLY_MS, 200 * current.length(zone));
         // A job whose last run began at the very end of its period is scheduled for that time, such as 23:59:59.
-        Entry last = history.last(it -> it.beganMs != 0);
-        long latenessMs = last == null || last.every() == null ? Long.MIN_VALUE : last.beganMs - 1000 * last.first.end(zone);
-        boolean runsLate = latenessMs >= -earlyMs && latenessMs < 60_000;
+        // A run that began long after its period shows nothing.
+        Entry last = history.last(it -> it.beganMs != 0 && it.every() != null && latenessMs(it) < 60_000);
+        boolean runsLate = last != null && latenessMs(last) >= -earlyMs;
         boolean isEarly = !call.isLoop() && !runsLate && 1000 * current.end(zone) - call.atMs() <= earlyMs;
         return isEarly ? every.period(current.index() + 1) : current;
+    }
+
+    private long latenessMs(Entry entry) {
+        return entry.beganMs - 1000 * entry.first.end(zone);
     }
 
     /** Returns the decision, or null if there is a {@link #chosen} period. {@code runner} is null without the lock. */
@@ -93,6 +97,9 @@ final class Choice {
                 if (!call.catchesUp() && next == ownEntry && ownEntry.beganMs == 0) {
                     started().forEach(it -> notices.add(it.notice(Notice.Kind.ABANDONED)));
                 }
+                if (next == ownEntry && ownEntry.beganMs == 0) {
+                    history.reportServedBefore(own, zone, notices);
+                }
                 chosen = next.first;
                 return null;
             }
@@ -110,11 +117,12 @@ final class Choice {
         List<Entry> rest = new ArrayList<>();
         for (Entry entry : earlier()) {
             if (clockWaitMs(entry.first, runner.serversMs()) <= 0) {
-                // A period that keeps failing goes after the call's own. So does one that keeps crashing, when catching up.
-                (entry.attempt < call.attempts() && !(call.catchesUp() && entry.lost >= 2) ? queue : rest).add(entry);
+                // A period that keeps failing goes after the call's own. So does one that never ends, when catching up.
+                boolean neverEnds = call.catchesUp() && Math.max(entry.lost, entry.stopped) >= 2;
+                (entry.attempt < call.attempts() && !neverEnds ? queue : rest).add(entry);
             }
         }
-        rest.sort(Comparator.comparingLong(it -> it.attempt));
+        rest.sort(Comparator.comparingLong(it -> it.attempt + it.stopped));
         if (open != null && (call.catchesUp() || queue.isEmpty())) {
             queue.add(open);
         }

@@ -23,6 +23,8 @@ final class Entry {
     long attempt;
     /** The number of attempts that were lost. */
     long lost;
+    /** The number of attempts that were stopped. */
+    long stopped;
     /** The servers' time at which the last attempt ended, or was found to be lost. */
     long endedMs;
     /** When the last attempt began, by its runner's clock. */
@@ -56,6 +58,7 @@ final class Entry {
         end = json.number("end");
         attempt = json.number("attempt");
         lost = json.number("lost");
+        stopped = json.number("stopped");
         endedMs = json.number("endedMs");
         beganMs = json.number("beganMs");
         tookMs = json.number("tookMs");
@@ -77,9 +80,9 @@ final class Entry {
     JsonObject toJson() {
         return new Json().put("period", name()).put("state", nameOf(state))
                 .put("every", every() == null ? null : every().toJson()).put("index", first.index()).put("more", more)
-                .put("start", start).put("end", end).put("attempt", attempt).put("lost", lost).put("endedMs", endedMs)
-                .put("beganMs", beganMs).put("tookMs", tookMs).put("identity", identity).put("token", token)
-                .put("error", error).put("progress", progress).fields();
+                .put("start", start).put("end", end).put("attempt", attempt).put("lost", lost).put("stopped", stopped)
+                .put("endedMs", endedMs).put("beganMs", beganMs).put("tookMs", tookMs).put("identity", identity)
+                .put("token", token).put("error", error).put("progress", progress).fields();
     }
 
     private static String nameOf(State state) {
@@ -160,7 +163,7 @@ final class Entry {
         long indexMax = every() == null ? 0 : every().indexMax();
         return !name().isEmpty() && first.index() >= 0 && more >= 0 && more <= indexMax - first.index()
                 && beganMs == JobRecord.clampMs(beganMs) && endedMs == JobRecord.clampMs(endedMs)
-                && token >= 0 && attempt == count(attempt) && lost == count(lost);
+                && token >= 0 && attempt == count(attempt) && lost == count(lost) && stopped == count(stopped);
     }
 
     /** Limits a number of attempts to the 32 bits that the format allows. */

@@ -167,6 +167,17 @@ final class History {
         }
     }
 
+    /** Reports a date before {@code next} that a changed schedule has left out. Work that goes by the name would lose it. */
+    void reportServedBefore(Period next, Offsets table, List<Notice> notices) {
+        if (next.every() == null || next.every().seconds() % Schedule.DAY != 0 || next.index() == 0) {
+            return;
+        }
+        Period previous = next.every().period(next.index() - 1);
+        if (find(previous, table) != null && find(new Period(previous.name(), null, 0), table) == null) {
+            notices.add(new Notice(Notice.Kind.SERVED, previous.name(), previous.name()));
+        }
+    }
+
     /**
      * Adds a run that a host of release 0.6 has recorded at {@code version}. Returns false if there is nothing new.
      * Such a run has only a name, which is read in {@code every}, or if that is null, in the frontier's schedule.

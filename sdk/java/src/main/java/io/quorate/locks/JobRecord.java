@@ -181,7 +181,10 @@ final class JobRecord {
         entry.state = State.valueOf(outcome.state.name());
         switch (outcome.state) {
             case DONE -> entry.complete();
-            case STOPPED -> entry.attempt = Entry.count(entry.attempt - 1);
+            case STOPPED -> {
+                entry.attempt = Entry.count(entry.attempt - 1);
+                entry.stopped = Entry.count(entry.stopped + 1);
+            }
             default -> entry.error = truncated(outcome.error, Entry.ERROR_CHARACTERS_MAX);
         }
         if (latest != null && latest.token() == runner.token) {

@@ -8,6 +8,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Predicate;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.KeeperException.BadVersionException;
@@ -15,6 +16,7 @@ import org.apache.zookeeper.KeeperException.NoAuthException;
 import org.apache.zookeeper.KeeperException.NoNodeException;
 import org.apache.zookeeper.KeeperException.NodeExistsException;
 import org.apache.zookeeper.Op;
+import org.apache.zookeeper.ZooDefs;
 import org.apache.zookeeper.ZooKeeper;
 import org.apache.zookeeper.data.ACL;
 import org.apache.zookeeper.data.Stat;
@@ -139,12 +141,18 @@ final class JobStore {
         }
     }
 
-    /** The history gets the job's own ACL, so that a job which an operator has protected stays protected. */
+    /**
+     * The history gets the job's own ACL, so that a job which an operator has protected stays protected. Without the ADMIN
+     * permission its digests are masked, and this client's login takes their place, unless the client may be writing without one.
+     */
     private List<ACL> acl(ZooKeeper handle) throws Exception {
         try {
             List<ACL> acl = wait.get(Requests.acl(handle, target.path));
-            if (acl.stream().map(ACL::getId).noneMatch(it -> it.getScheme().equals("digest") && it.getId().endsWith(":x"))) {
-                return acl;
+            Predicate<ACL> isMasked = it -> it.getId().getScheme().equals("digest") && it.getId().getId().endsWith(":x");
+            Predicate<ACL> needsNoLogin = it -> List.of("world", "ip").contains(it.getId().getScheme())
+                    && (it.getPerms() & ZooDefs.Perms.WRITE) != 0;
+            if (acl.stream().noneMatch(isMasked) || acl.stream().noneMatch(needsNoLogin)) {
+                return acl.stream().map(it -> isMasked.test(it) ? new ACL(it.getPerms(), ZooDefs.Ids.AUTH_IDS) : it).toList();
             }
         } catch (NoAuthException error) {
             Tenure.LOG.debug("cannot read the ACL of {}", target.path, error);

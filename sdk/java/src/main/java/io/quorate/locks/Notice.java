@@ -10,7 +10,9 @@ record Notice(Kind kind, String first, String last) {
         /** A later call catches up on this period, because it is pausing between attempts. */
         POSTPONED,
         /** These periods were unfinished, and their outcome is now unknown. */
-        FORGOTTEN
+        FORGOTTEN,
+        /** This period has not run under its own name, because one of another schedule has served it. */
+        SERVED
     }
 
     void log(String path) {
@@ -19,6 +21,7 @@ record Notice(Kind kind, String first, String last) {
             case MISSED -> "the job {} has missed {}: without withCatchUp, such a period runs only by its name";
             case ABANDONED -> "the job {} leaves {} unfinished, because a later one is due: run it by name, or use withCatchUp";
             case POSTPONED -> "the job {} leaves {} to a later call, because its pause between attempts has not ended";
+            case SERVED -> "the job {} did not run {} under that name, because a run on the earlier schedule covered most of it";
             case FORGOTTEN -> "the job {} no longer records {}, which it had not finished: check whether the work was done";
         }, path, periods);
     }

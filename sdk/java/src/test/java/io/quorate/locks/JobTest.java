@@ -202,11 +202,17 @@ class JobTest extends ServerTestBase {
         client.create().withACL(acl).forPath("/job", new byte[0]);
         assertTrue(new PeriodicJob(client, "/job").runOnce("1", JobRun::check));
         assertEquals(acl, client.getACL().forPath("/job/periods"));
+
+        client.getZookeeperClient().getZooKeeper().addAuthInfo("digest", "bob:secret".getBytes(UTF_8));
+        client.create().withACL(List.of(new ACL(ZooDefs.Perms.ALL & ~ZooDefs.Perms.ADMIN, ZooDefs.Ids.AUTH_IDS)))
+                .forPath("/masked", new byte[0]);
+        assertTrue(new PeriodicJob(client, "/masked").runOnce("1", JobRun::check));
+        assertEquals(client.getACL().forPath("/masked"), client.getACL().forPath("/masked/periods"));
     }
 
     @Test
     void theLoopFinishesACrashedPeriodFirstAndKeepsUnknownFields() throws Exception {
-        writeOldRun("2020-01-01", "running", ",'later':9007199254740993");
+        writeOldRun("2020-01-01T00:00:00Z", "running", ",'later':9007199254740993");
         List<String> runs = new CopyOnWriteArrayList<>();
         PeriodicJob job = job();
         CompletableFuture<Object> loop = spawn(() -> {
@@ -216,7 +222,7 @@ class JobTest extends ServerTestBase {
         await(() -> runs.size() >= 3);
         job.close();
         loop.join();
-        assertEquals("2020-01-01#2", runs.get(0));
+        assertEquals("2020-01-01T00:00:00Z#2", runs.get(0));
         assertTrue(runs.get(1).endsWith("Z#1") && runs.get(1).compareTo(runs.get(2)) < 0, runs.toString());
         assertTrue(status().toString().contains("\"later\":9007199254740993"));
         assertThrows(LockException.Stopped.class, () -> job.runOnce("9999", run -> fail()));
