@@ -67,10 +67,12 @@ final class Attempt {
         try {
             calls.run(acquisition, held -> {
                 if (begin(decide) instanceof Decision.Run run) {
-                    held.check();
-                    hasWorked = true;
-                    beganNs = System.nanoTime();
-                    tenure.runAsJob(lease -> work.run(new JobRun(tenure, run)));
+                    tenure.runAsJob(lease -> {
+                        lease.check();
+                        hasWorked = true;
+                        beganNs = System.nanoTime();
+                        work.run(new JobRun(tenure, run));
+                    });
                 }
             });
         } catch (LockException.Lost error) {

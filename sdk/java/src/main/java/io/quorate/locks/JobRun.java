@@ -32,7 +32,7 @@ public final class JobRun implements Lease {
 
     @Override
     public void fork(Work task) {
-        held.fork(lease -> held.runAsJob(task));
+        held.fork(task);
     }
 
     @Override

@@ -42,6 +42,8 @@ final class Tenure implements Lease, Reservable {
     private final Map<Thread, Worker> workers = new HashMap<>();
     private final Map<Object, StopAction> actions = new HashMap<>();
     private final Deadlines deadlines = new Deadlines(Clock.now());
+    /** The innermost job whose work has begun under this lock or an enclosing one, or null. */
+    private Tenure job = enclosing == null ? null : enclosing.job;
     /** The work, tasks and stop actions that are running. */
     private int parts;
     private volatile long token;
@@ -79,7 +81,7 @@ final class Tenure implements Lease, Reservable {
     void refuseIfStopped() throws InterruptedException, LockException {
         synchronized (guard) {
             applyDeadlines();
-            Worker.CURRENT.get().poll(true);
+            Worker.CURRENT.get().deliver();
             Tenure lost = firstLost();
             isEnclosingStopped |= enclosing != null && enclosing.firstLost() != null;
             if (Thread.interrupted() || isEnclosingStopped && lost == null) {
@@ -108,10 +110,11 @@ final class Tenure implements Lease, Reservable {
     /** Makes this thread receive the interrupt. */
     private void enlist() {
         synchronized (guard) {
-            Worker.CURRENT.get().isTold = isSignalled;
-            workers.put(Thread.currentThread(), Worker.CURRENT.get());
+            Worker worker = Worker.CURRENT.get();
+            worker.isTold = false;
+            workers.put(Thread.currentThread(), worker);
             if (isSignalled) {
-                Thread.currentThread().interrupt();
+                tell(worker);
             }
         }
     }
@@ -136,6 +139,10 @@ final class Tenure implements Lease, Reservable {
                 Thread.interrupted();
             }
             Worker worker = Worker.CURRENT.get();
+            // A lock inside a job must not report success either for work that an interrupt may have cut short.
+            if (job != null && job != this && isSignalled && worker.isTold) {
+                hasSeenSignal = true;
+            }
             worker.isTold = outer != null && outer.isSignalled && !worker.isPending();
             if (error != null) {
                 noteFailure(error);
@@ -143,14 +150,22 @@ final class Tenure implements Lease, Reservable {
         }
     }
 
-    /** Runs a part of a job's work, and throws if an interrupt may have cut it short. See {@link Worker}. */
+    /** Runs a job's work. Its tasks, and those of the locks inside it, belong to the job too. */
     void runAsJob(Work work) throws Exception {
+        synchronized (guard) {
+            job = this;
+        }
+        runInJob(work);
+    }
+
+    /** Runs a part of a job's work, and throws if an interrupt may have cut it short. See {@link Worker}. */
+    private void runInJob(Work work) throws Exception {
         Worker worker = Worker.CURRENT.get();
         Tenure outer = worker.job;
         boolean wasTold;
         boolean wasInterrupted;
         synchronized (guard) {
-            worker.job = this;
+            worker.job = job;
         }
         try {
             work.run(this);
@@ -165,9 +180,8 @@ final class Tenure implements Lease, Reservable {
             }
         }
         if (wasTold) {
-            check();
-        }
-        if (wasInterrupted) {
+            job.check();
+        } else if (wasInterrupted) {
             Thread.interrupted();
             throw new InterruptedException("the work under " + target.path + " has returned after an interrupt, so it may be "
                     + "unfinished: stop a job with close");
@@ -228,6 +242,10 @@ final class Tenure implements Lease, Reservable {
                 } catch (InterruptedException error) {
                     isInterrupted = true;
                     stop(SHUT_DOWN, "the holder's thread was interrupted");
+                    // The program's own interrupt reaches the tasks of a job, as it would have reached the work.
+                    if (!Worker.CURRENT.get().isTold) {
+                        workers.values().forEach(Worker::deliver);
+                    }
                 }
             }
         }
@@ -243,8 +261,9 @@ final class Tenure implements Lease, Reservable {
                 throw new IllegalStateException("cannot fork a task: the work under " + target.path + " has ended");
             }
             new Thread(() -> {
+                Worker.CURRENT.get().job = job;
                 enlist();
-                perform(task);
+                perform(job == null ? task : held -> runInJob(task));
             }, "quorate-task").start();
             parts++;
         }
@@ -283,6 +302,7 @@ final class Tenure implements Lease, Reservable {
             hasRunAction = true;
         }
         actions.clear();
+        reviewInterrupts();
     }
 
     @Override
@@ -411,17 +431,13 @@ final class Tenure implements Lease, Reservable {
             reason = newReason;
             cause = newCause;
             isSignalled = true;
-            boolean isOrderly = !newCause.equals(UNCONFIRMED) && !newCause.equals(FAILED);
-            for (Worker worker : workers.values()) {
-                if (isOrderly && (isEnclosingStopped && worker.job != null || encloses(worker.job))) {
-                    worker.interruptLater();
-                } else {
-                    worker.interrupt();
-                }
-            }
+            workers.values().forEach(this::tell);
             // Otherwise, the work's grace begins with the interrupt that a deadline causes.
             if (workers.values().stream().noneMatch(Worker::isPending)) {
                 deadlines.signal(Clock.now());
+            } else if (job == this) {
+                Session.THREADS.execute(() -> LOG.info("waiting for the work under {} to finish, or to check its stop signal: {}",
+                        target.path, newReason));
             }
             cancelWait.run();
             stopNested(newCause, target.path + ": " + newReason);
@@ -429,6 +445,28 @@ final class Tenure implements Lease, Reservable {
                 startActions();
             }
         }
+    }
+
+    /** Interrupts a thread after the stop signal, unless it works for a job that can still complete its period. */
+    private void tell(Worker worker) {
+        boolean isOrderly = !cause.equals(UNCONFIRMED) && !cause.equals(FAILED) && !isRunningOut();
+        boolean isUnfinished = job != null && (hasRunAction || failure != null || job.failure != null);
+        if (isOrderly && !isUnfinished && (isEnclosingStopped && worker.job != null || encloses(worker.job))) {
+            worker.holdBack();
+        } else {
+            worker.interrupt();
+        }
+    }
+
+    private void reviewInterrupts() {
+        if (isSignalled) {
+            workers.values().stream().filter(Worker::isPending).forEach(this::tell);
+        }
+    }
+
+    /** Returns true if this lease or an enclosing one is ending, whatever has caused the first stop signal. */
+    private boolean isRunningOut() {
+        return loss != null || session.age(owner) >= Session.STOP || enclosing != null && enclosing.isRunningOut();
     }
 
     private boolean encloses(Tenure inner) {
@@ -490,7 +528,7 @@ final class Tenure implements Lease, Reservable {
         long timeoutNs = session.timeoutNs();
         synchronized (guard) {
             applyDeadlines();
-            workers.values().forEach(worker -> worker.poll(deadlines.state() != Deadlines.State.HELD));
+            reviewInterrupts();
             if (!deadlines.isOverrun(Clock.now(), timeoutNs) || parts == 0) {
                 return;
             }
@@ -575,12 +613,8 @@ final class Tenure implements Lease, Reservable {
         }
         // The interrupt that this work has used up was also that of the enclosing lock.
         synchronized (guard) {
-            Worker worker = Worker.CURRENT.get();
-            if (isEnclosingStopped && (error != null || !worker.isPending())) {
-                worker.settle();
-                if (!(error instanceof InterruptedException)) {
-                    Thread.currentThread().interrupt();
-                }
+            if (isEnclosingStopped && !Worker.CURRENT.get().isPending() && !(error instanceof InterruptedException)) {
+                Thread.currentThread().interrupt();
             }
         }
         switch (error) {

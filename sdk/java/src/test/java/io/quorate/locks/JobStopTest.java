@@ -11,13 +11,10 @@ import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
-import java.nio.ByteBuffer;
-import java.nio.channels.SocketChannel;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -95,16 +92,42 @@ class JobStopTest extends ServerTestBase {
     }
 
     @Test
-    void workThatCatchesItsInterruptAfterABlockingCallIsUnfinished() throws Exception {
-        assertInstanceOf(LockException.Stopped.class, failureOf(closeDuring(job, 1, () -> job.runOnce("1", run -> {
+    void workThatNeverChecksTheSignalCompletesItsPeriod() throws Exception {
+        Work waits = held -> spawn(() -> {
             charge();
-            try {
-                Thread.sleep(Long.MAX_VALUE);
-            } catch (InterruptedException error) {
-                Thread.currentThread().interrupt();
-            }
-        }))));
-        assertRun(State.STOPPED, 0);
+            return null;
+        }).get();
+        Work polls = held -> {
+            charge();
+            assertFalse(Thread.currentThread().isInterrupted());
+        };
+        List<Work> ways = List.of(waits, held -> held.fork(task -> task.fork(polls)), held -> lock.run(own -> own.fork(polls)),
+                held -> {
+                    charge();
+                    held.fork(task -> Thread.sleep(1));
+                }, held -> assertThrows(IOException.class, () -> lock.run(own -> {
+                    charge();
+                    throw new IOException("the card is declined");
+                })));
+        for (Work way : ways) {
+            PeriodicJob own = new PeriodicJob(client, "/job");
+            assertTrue(closeDuring(own, 1, () -> own.runOnce("" + ways.indexOf(way), way::run)).join());
+            assertRun(State.DONE, 1);
+        }
+    }
+
+    @Test
+    void aTermsTaskAndStopActionDoNotInterruptItsJob() throws Exception {
+        Election election = new Election(client, "/leader");
+        closeDuring(election, 1, () -> {
+            election.run(term -> {
+                term.fork(task -> Thread.sleep(Long.MAX_VALUE));
+                term.onStop(() -> { });
+                job.runOnce("1", run -> charge());
+            });
+            return null;
+        }).join();
+        assertRun(State.DONE, 1);
     }
 
     @Test
@@ -118,24 +141,26 @@ class JobStopTest extends ServerTestBase {
 
     @Test
     void workThatObeysTheSignalInAnyWayIsUnfinishedAndCostsNoAttempt() throws Exception {
-        List<Work> ways = List.of(held -> sleepUntilInterrupted(), held -> await(held::isStopping), held -> {
-            while (!Thread.currentThread().isInterrupted()) {
-                LockSupport.park();
-            }
+        List<Work> ways = List.of(held -> {
+            revoke("/job/lock");
+            await(held::isStopping);
         }, held -> {
-            while (!Thread.currentThread().isInterrupted()) {
-                Thread.onSpinWait();
-            }
-        }, held -> {
-            try (SocketChannel channel = SocketChannel.open(provider.getLocalSocketAddress())) {
-                channel.read(ByteBuffer.allocate(1));
-            }
-        }, held -> held.fork(task -> sleepUntilInterrupted()));
+            held.onStop(() -> { });
+            revoke("/job/lock");
+            sleepUntilInterrupted();
+        }, held -> lock.call(own -> {
+            CompletableFuture<Boolean> statement = new CompletableFuture<>();
+            own.onStop(() -> statement.complete(false));
+            revoke("/job/lock");
+            return statement.join();
+        }), held -> {
+            held.fork(task -> lock.run(own -> own.fork(inner -> sleepUntilInterrupted())));
+            revoke("/job/lock");
+            await(held::isStopping);
+            held.check();
+        });
         for (Work way : ways) {
-            assertThrows(LockException.Stopped.class, () -> job.runOnce("1", run -> {
-                revoke("/job/lock");
-                way.run(run);
-            }));
+            assertThrows(LockException.Stopped.class, () -> job.runOnce("1", way::run));
             assertRun(State.STOPPED, 0);
         }
         assertTrue(job.runOnce("1", JobRun::check));
@@ -165,6 +190,26 @@ class JobStopTest extends ServerTestBase {
             charge();
         }));
         assertRun(State.RUNNING, 1);
+    }
+
+    @Test
+    void theLossOfAnEnclosingLockInterruptsATaskThatARevocationHasSpared() throws Exception {
+        assertThrows(LockException.Lost.class, () -> lock.run(held -> job.runOnce("1", run -> run.fork(task -> {
+            revoke("/lock");
+            await(((Tenure) task)::isSignalled);
+            deleteHolder("/lock");
+            sleepUntilInterrupted();
+        }))));
+        assertRun(State.RUNNING, 1);
+    }
+
+    @Test
+    void workThatReturnsAfterTheInterruptOfAnInnerLockIsUnfinished() throws Exception {
+        assertThrows(LockException.Stopped.class, () -> job.runOnce("1", run -> lock.run(held -> {
+            revoke("/lock");
+            sleepUntilInterrupted();
+        })));
+        assertRun(State.FAILED, 1);
     }
 
     @Test
