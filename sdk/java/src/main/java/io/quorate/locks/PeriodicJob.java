@@ -140,7 +140,7 @@ public final class PeriodicJob implements AutoCloseable {
 
     /**
      * Signals this object's work to stop, and waits for its release, unless the work itself closes or exits.
-     * The work is not interrupted, unless it has a stop action: work that never checks the signal completes its period.
+     * The work is interrupted only while it sleeps or waits for a signal, or if it has a stop action. Busy work may finish.
      * {@link #run} returns, and waiting and later calls of {@code runOnce} throw {@link LockException.Stopped}.
      */
     @Override

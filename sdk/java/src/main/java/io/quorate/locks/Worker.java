@@ -1,14 +1,20 @@
 package io.quorate.locks;
 
+import java.util.Set;
+
 /**
  * Delivers the stop signal's interrupt to one thread that works under locks. The guard of its {@link Tenure} protects it.
  *
  * <p>Work that returns with the interrupt flag set may have obeyed the flag, or never have read it, and nothing tells these
  * apart. So a job's work is done only if it returns without an interrupt, and an orderly stop holds the interrupt back for as
- * long as the work can still complete its period.
+ * long as the work is busy and can still complete its period.
  */
 final class Worker {
     static final ThreadLocal<Worker> CURRENT = ThreadLocal.withInitial(Worker::new);
+    /** The JDK's methods that wait for time or a signal, and throw if interrupted. Those that wait for a result are not here. */
+    private static final Set<String> IDLE_METHODS = Set.of("sleep", "wait", "await", "awaitNanos", "take", "acquire");
+    /** A shorter wait is more likely part of a request. */
+    private static final long IDLE_NS = 100_000_000;
 
     /** Nested locks interrupt their thread only once, because a second interrupt would abort its clean-up. */
     boolean isTold;
@@ -17,6 +23,7 @@ final class Worker {
 
     private final Thread thread = Thread.currentThread();
     private boolean isPending;
+    private long busyAt;
 
     void interrupt() {
         isPending = false;
@@ -26,8 +33,28 @@ final class Worker {
         }
     }
 
+    /** Withholds the interrupt, unless repeated calls have found the thread idle. */
     void holdBack() {
+        long now = System.nanoTime();
+        if (!isPending || !isIdle()) {
+            busyAt = now;
+        }
         isPending = !isTold;
+        if (now - busyAt >= IDLE_NS) {
+            interrupt();
+        }
+    }
+
+    /** Returns true if the thread is in one of the {@link #IDLE_METHODS}, other than to await the tasks of an inner lock. */
+    private boolean isIdle() {
+        String method = "";
+        for (StackTraceElement frame : thread.getStackTrace()) {
+            if (!"java.base".equals(frame.getModuleName())) {
+                return IDLE_METHODS.contains(method) && !frame.getClassName().equals(Tenure.class.getName());
+            }
+            method = frame.getMethodName();
+        }
+        return false;
     }
 
     /** Returns true while an interrupt is held back. */

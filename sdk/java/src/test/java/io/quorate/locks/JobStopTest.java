@@ -15,6 +15,8 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -104,7 +106,7 @@ class JobStopTest extends ServerTestBase {
         List<Work> ways = List.of(waits, held -> held.fork(task -> task.fork(polls)), held -> lock.run(own -> own.fork(polls)),
                 held -> {
                     charge();
-                    held.fork(task -> Thread.sleep(1));
+                    held.fork(task -> assertFalse(Thread.currentThread().isInterrupted()));
                 }, held -> assertThrows(IOException.class, () -> lock.run(own -> {
                     charge();
                     throw new IOException("the card is declined");
@@ -147,7 +149,15 @@ class JobStopTest extends ServerTestBase {
         }, held -> {
             held.onStop(() -> { });
             revoke("/job/lock");
+            while (!Thread.currentThread().isInterrupted()) {
+                LockSupport.park();
+            }
+        }, held -> {
+            revoke("/job/lock");
             sleepUntilInterrupted();
+        }, held -> {
+            revoke("/job/lock");
+            new CountDownLatch(1).await();
         }, held -> lock.call(own -> {
             CompletableFuture<Boolean> statement = new CompletableFuture<>();
             own.onStop(() -> statement.complete(false));
