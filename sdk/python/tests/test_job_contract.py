@@ -152,6 +152,26 @@ def test_catching_up_continues_after_a_failure_and_then_raises_it(client, path, 
     assert ledger == [day(it) for it in (-3, -2, -1, 0, -3, -2)]
 
 
+@pytest.mark.parametrize(("steps", "state"), [(1, "done"), (2, "stopped")])
+def test_a_shutdown_lets_the_blocking_step_of_a_coroutine_finish_and_starts_no_other(client, path, steps, state):
+    job, started = PeriodicJob(client, path), []
+
+    def step(run, loop):
+        started.append(run.period)
+        job.shutdown()
+        wait_until(lambda: run._tenure.is_signalled)
+        # The cancellation is on the loop by now.
+        asyncio.run_coroutine_threadsafe(asyncio.sleep(0.01), loop).result(LIMIT_S)
+
+    async def work(run):
+        for _ in range(steps):
+            await run.to_thread(step, run, asyncio.get_running_loop())
+
+    with contextlib.nullcontext() if state == "done" else pytest.raises(Stopped):
+        assert asyncio.run(job.run_once_async("1", work))
+    assert (started, job.status().state) == (["1"], state)
+
+
 @pytest.mark.parametrize("is_shutdown", [False, True])
 def test_an_unseen_stop_signal_ends_catching_up_but_keeps_finished_work(client, path, set_clock, is_shutdown):
     start_long_ago(client, path, set_clock, 3)

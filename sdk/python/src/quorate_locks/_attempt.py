@@ -5,6 +5,7 @@ and a slow write is not an overrun. It is repeated through any outage, also by a
 the record and not on the lock.
 """
 
+import asyncio
 import contextlib
 import math
 from collections.abc import Awaitable, Callable, Iterator
@@ -17,7 +18,7 @@ from kazoo.protocol.serialization import Sync
 from . import _nesting
 from ._connection import Call
 from ._errors import LockLost, Stopped, Unavailable
-from ._hold import Hold
+from ._hold import Hold, defer_cancellation
 from ._job_session import job_client
 from ._job_store import CONFLICTS, JobStore
 from ._lease import AsyncLease, Lease
@@ -48,6 +49,17 @@ class JobRun(Lease):
 
 class AsyncJobRun(JobRun, AsyncLease):
     """The lease of a job's coroutine function. The stop signal also cancels its task."""
+
+    async def to_thread[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Like a lease's `to_thread`, but a shutdown or revocation cancels the task only at its next `await`.
+
+        The thread continues anyway, so work whose last step finishes completes its period.
+        """
+        if self._tenure.is_signalled:
+            # A cancellation that the previous step has deferred must come before this one starts.
+            await asyncio.sleep(0)
+        with defer_cancellation():
+            return await super().to_thread(function, *args, **kwargs)
 
 
 class Attempt:

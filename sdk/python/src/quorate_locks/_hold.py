@@ -13,10 +13,12 @@ from ._contender import contend
 from ._errors import Deadlock, NotAcquired, Unavailable
 from ._lease import AsyncLease, Lease
 from ._loop import now
-from ._tenure import QUEUED, SILENT_S, TAKEN, Tenure
+from ._tenure import QUEUED, SILENT_S, TAKEN, UNCONFIRMED, Tenure
 
 # The `async with` blocks that each task is in, from the outermost.
 _nests: WeakKeyDictionary[asyncio.Task[Any], list[Hold]] = WeakKeyDictionary()
+# For each task that is in a job's blocking step, the blocks whose cancellation waits for the end of that step.
+_deferred: WeakKeyDictionary[asyncio.Task[Any], list[Hold]] = WeakKeyDictionary()
 
 
 class Hold:
@@ -158,7 +160,9 @@ class Hold:
 
     def _cancel(self) -> None:
         """Nested locks cancel their task only once, because a second cancellation would abort its clean-up."""
-        if self in self._nest and not self._is_told:
+        if self._task in _deferred and self._tenure.cause != UNCONFIRMED:
+            _deferred[self._task].append(self)
+        elif self in self._nest and not self._is_told:
             self._has_cancelled = self._task.cancel()
             for hold in self._nest:
                 hold._is_told = True
@@ -177,6 +181,19 @@ class Hold:
                 self._task.get_loop().call_soon(hold._cancel)
         # As in asyncio.timeout, the cancellation is ours only if no other is pending.
         return self._task.uncancel() <= self._cancellations and is_unwinding
+
+
+@contextlib.contextmanager
+def defer_cancellation() -> Iterator[None]:
+    """Moves the cancellation for a shutdown or revocation to the task's next `await` after this block."""
+    task = asyncio.current_task()
+    assert task is not None
+    _deferred[task] = []
+    try:
+        yield
+    finally:
+        for hold in _deferred.pop(task):
+            task.get_loop().call_soon(hold._cancel)
 
 
 def _shield(outcome: BaseException | None) -> contextlib.AbstractContextManager[object]:
