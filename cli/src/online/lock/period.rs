@@ -108,7 +108,7 @@ impl Runner<'_> {
 
     /// Returns how much longer the invocation may wait for the lock or a pause.
     fn wait_limit(&self, turn: &Turn) -> Option<Duration> {
-        let period = Some(turn.left).filter(|_| !self.invocation.is_named());
+        let period = (!self.invocation.is_named()).then_some(turn.left);
         period.into_iter().chain(self.turns.wait_left()).min()
     }
 

@@ -162,7 +162,7 @@ impl Fleet {
                 }
             }
             2 if !has_old_hosts && self.length_ms == HOUR => {
-                self.offset_ms = self.random.random_range(0..=6) * 5 * MINUTE
+                self.offset_ms = self.random.random_range(0..=6) * 5 * MINUTE;
             }
             3 if self.length_ms == DAY => {
                 let day = self.present().parse::<Date>().unwrap()
