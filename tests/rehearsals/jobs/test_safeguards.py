@@ -204,10 +204,10 @@ def test_a_result_outlives_its_session(fleet):
     """The work ends during an outage, and its host stays paused until the servers have expired its sessions."""
     fleet.ledger.policy = lambda it: None if len(fleet.ledger.of(it.job)) == 1 else "bill"
     fleet.start_servers(at(0, hours=8))
-    *_, cron, celery = [fleet.add(it, it, has_beat=False) for it in ["rust", "go", "spring", "cli", "celery"]]
+    *_, celery = [fleet.add(it, it, has_beat=False) for it in ["rust", "go", "spring", "cli", "celery"]]
     fleet.allow(name(0))
     fleet.await_hosts()
-    call = cron.fire()
+    calls = [it.fire() for it in fleet.hosts if it.is_cron]
     celery.spawn(SEND_TASK)
     runs = [attempts(fleet, job, name(0), 1)[0] for job in fleet.jobs]
     fleet.servers.signal(signal.SIGKILL)
@@ -222,7 +222,7 @@ def test_a_result_outlives_its_session(fleet):
     fleet.linger(45)
     for host in fleet.hosts:
         host.signal(signal.SIGCONT)
-    assert exit_codes(fleet, [call]) == [0]
+    assert set(exit_codes(fleet, calls)) == {0}
     # Catching up would repeat a period without a result.
     fleet.linger(10)
     fleet.step(at(1), name(1))
