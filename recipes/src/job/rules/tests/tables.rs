@@ -233,6 +233,7 @@ fn histories() -> Vec<Value> {
         ),
         (with(json!({ "period": "p", "state": "paused" })), false),
         (with(json!({ "state": "done" })), false),
+        (with(json!({ "period": "p" })), false),
         (
             with(json!({ "period": "p", "state": "done", "more": 1 })),
             false,

@@ -50,9 +50,7 @@ final class Entry {
 
     Entry(Json json) {
         first = new Period(json.text("period"), json.object("every", Schedule::parse), json.number("index"));
-        if (json.get("state") != null) {
-            state = Arrays.stream(State.values()).filter(it -> nameOf(it).equals(json.text("state"))).findAny().orElseThrow();
-        }
+        state = Arrays.stream(State.values()).filter(it -> nameOf(it).equals(json.text("state"))).findAny().orElseThrow();
         more = json.number("more");
         start = json.number("start");
         end = json.number("end");
