@@ -1,7 +1,5 @@
 package io.quorate.locks;
 
-import java.util.Set;
-
 /**
  * Delivers the stop signal's interrupt to one thread that works under locks. The guard of its {@link Tenure} protects it.
  *
@@ -11,9 +9,7 @@ import java.util.Set;
  */
 final class Worker {
     static final ThreadLocal<Worker> CURRENT = ThreadLocal.withInitial(Worker::new);
-    /** The JDK's methods that wait for time or a signal, and throw if interrupted. Those that wait for a result are not here. */
-    private static final Set<String> IDLE_METHODS = Set.of("sleep", "wait", "await", "awaitNanos", "take", "acquire");
-    /** A shorter wait is more likely part of a request. */
+    /** A shorter sleep is more likely part of a request. */
     private static final long IDLE_NS = 100_000_000;
 
     /** Nested locks interrupt their thread only once, because a second interrupt would abort its clean-up. */
@@ -45,12 +41,12 @@ final class Worker {
         }
     }
 
-    /** Returns true if the thread is in one of the {@link #IDLE_METHODS}, other than to await the tasks of an inner lock. */
+    /** Returns true if the thread is sleeping. Any other wait may be for a result that another thread is still producing. */
     private boolean isIdle() {
         String method = "";
         for (StackTraceElement frame : thread.getStackTrace()) {
             if (!"java.base".equals(frame.getModuleName())) {
-                return IDLE_METHODS.contains(method) && !frame.getClassName().equals(Tenure.class.getName());
+                return method.equals("sleep");
             }
             method = frame.getMethodName();
         }

@@ -99,11 +99,21 @@ class JobStopTest extends ServerTestBase {
             charge();
             return null;
         }).get();
+        // Libraries build their own futures on latches and monitors.
+        Work awaits = held -> {
+            CountDownLatch response = new CountDownLatch(1);
+            spawn(() -> {
+                charge();
+                response.countDown();
+                return null;
+            });
+            response.await();
+        };
         Work polls = held -> {
             charge();
             assertFalse(Thread.currentThread().isInterrupted());
         };
-        List<Work> ways = List.of(waits, held -> held.fork(task -> task.fork(polls)), held -> lock.run(own -> own.fork(polls)),
+        List<Work> ways = List.of(waits, awaits, held -> held.fork(task -> task.fork(polls)), held -> lock.run(own -> own.fork(polls)),
                 held -> {
                     charge();
                     held.fork(task -> assertFalse(Thread.currentThread().isInterrupted()));
@@ -156,6 +166,7 @@ class JobStopTest extends ServerTestBase {
             revoke("/job/lock");
             sleepUntilInterrupted();
         }, held -> {
+            held.onStop(() -> { });
             revoke("/job/lock");
             new CountDownLatch(1).await();
         }, held -> lock.call(own -> {
