@@ -152,8 +152,8 @@ def test_catching_up_continues_after_a_failure_and_then_raises_it(client, path, 
     assert ledger == [day(it) for it in (-3, -2, -1, 0, -3, -2)]
 
 
-@pytest.mark.parametrize(("steps", "state"), [(1, "done"), (2, "stopped")])
-def test_a_shutdown_lets_the_blocking_step_of_a_coroutine_finish_and_starts_no_other(client, path, steps, state):
+@pytest.mark.parametrize(("checks", "state"), [(False, "done"), (True, "stopped")])
+def test_a_shutdown_during_a_blocking_step_aborts_neither_the_work_nor_its_clean_up(client, path, checks, state):
     job, started = PeriodicJob(client, path), []
 
     def step(run, loop):
@@ -164,12 +164,36 @@ def test_a_shutdown_lets_the_blocking_step_of_a_coroutine_finish_and_starts_no_o
         asyncio.run_coroutine_threadsafe(asyncio.sleep(0.01), loop).result(LIMIT_S)
 
     async def work(run):
-        for _ in range(steps):
+        try:
             await run.to_thread(step, run, asyncio.get_running_loop())
+            if checks:
+                run.check()
+        finally:
+            await asyncio.sleep(0.01)
+            await run.to_thread(started.append, "clean-up")
 
     with contextlib.nullcontext() if state == "done" else pytest.raises(Stopped):
         assert asyncio.run(job.run_once_async("1", work))
-    assert (started, job.status().state) == (["1"], state)
+    assert (started, job.status().state) == (["1", "clean-up"], state)
+
+
+def test_a_loss_cancels_the_coroutine_that_a_shutdown_has_spared(client, path):
+    job = PeriodicJob(client, path)
+
+    def step(run, loop):
+        job.shutdown()
+        wait_until(lambda: run._tenure.is_signalled)
+        asyncio.run_coroutine_threadsafe(asyncio.sleep(0.01), loop).result(LIMIT_S)
+
+    async def work(run):
+        await run.to_thread(step, run, asyncio.get_running_loop())
+        for name in client.get_children(f"{path}/lock"):
+            client.delete(f"{path}/lock/{name}")
+        await asyncio.sleep(LIMIT_S)
+        pytest.fail("the task was not cancelled")
+
+    with pytest.raises(LockLost):
+        asyncio.run(job.run_once_async("1", work))
 
 
 @pytest.mark.parametrize("is_shutdown", [False, True])

@@ -5,7 +5,6 @@ and a slow write is not an overrun. It is repeated through any outage, also by a
 the record and not on the lock.
 """
 
-import asyncio
 import contextlib
 import math
 from collections.abc import Awaitable, Callable, Iterator
@@ -18,7 +17,7 @@ from kazoo.protocol.serialization import Sync
 from . import _nesting
 from ._connection import Call
 from ._errors import LockLost, Stopped, Unavailable
-from ._hold import Hold, defer_cancellation
+from ._hold import Hold, blocking_step
 from ._job_session import job_client
 from ._job_store import CONFLICTS, JobStore
 from ._lease import AsyncLease, Lease
@@ -51,14 +50,11 @@ class AsyncJobRun(JobRun, AsyncLease):
     """The lease of a job's coroutine function. The stop signal also cancels its task."""
 
     async def to_thread[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Like a lease's `to_thread`, but a shutdown or revocation cancels the task only at its next `await`.
+        """Like a lease's `to_thread`, but a shutdown or revocation that arrives meanwhile does not cancel the task.
 
-        The thread continues anyway, so work whose last step finishes completes its period.
+        The work can then finish and complete its period, as blocking work does. Call `check` between steps to stop.
         """
-        if self._tenure.is_signalled:
-            # A cancellation that the previous step has deferred must come before this one starts.
-            await asyncio.sleep(0)
-        with defer_cancellation():
+        with blocking_step():
             return await super().to_thread(function, *args, **kwargs)
 
 

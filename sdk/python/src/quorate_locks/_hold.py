@@ -17,8 +17,8 @@ from ._tenure import QUEUED, SILENT_S, TAKEN, UNCONFIRMED, Tenure
 
 # The `async with` blocks that each task is in, from the outermost.
 _nests: WeakKeyDictionary[asyncio.Task[Any], list[Hold]] = WeakKeyDictionary()
-# For each task that is in a job's blocking step, the blocks whose cancellation waits for the end of that step.
-_deferred: WeakKeyDictionary[asyncio.Task[Any], list[Hold]] = WeakKeyDictionary()
+# The tasks that are awaiting a job's blocking step.
+_blocking: set[asyncio.Task[Any] | None] = set()
 
 
 class Hold:
@@ -160,9 +160,9 @@ class Hold:
 
     def _cancel(self) -> None:
         """Nested locks cancel their task only once, because a second cancellation would abort its clean-up."""
-        if self._task in _deferred and self._tenure.cause != UNCONFIRMED:
-            _deferred[self._task].append(self)
-        elif self in self._nest and not self._is_told:
+        tenure = self._tenure
+        is_spared = self._task in _blocking and tenure.cause != UNCONFIRMED and not tenure.is_endangered
+        if self in self._nest and not self._is_told and not is_spared:
             self._has_cancelled = self._task.cancel()
             for hold in self._nest:
                 hold._is_told = True
@@ -184,16 +184,13 @@ class Hold:
 
 
 @contextlib.contextmanager
-def defer_cancellation() -> Iterator[None]:
-    """Moves the cancellation for a shutdown or revocation to the task's next `await` after this block."""
-    task = asyncio.current_task()
-    assert task is not None
-    _deferred[task] = []
+def blocking_step() -> Iterator[None]:
+    """An orderly stop during this block does not cancel the task, not even later, which would abort its clean-up."""
+    _blocking.add(task := asyncio.current_task())
     try:
         yield
     finally:
-        for hold in _deferred.pop(task):
-            task.get_loop().call_soon(hold._cancel)
+        _blocking.discard(task)
 
 
 def _shield(outcome: BaseException | None) -> contextlib.AbstractContextManager[object]:

@@ -157,6 +157,9 @@ class Tenure:
                 self.stop(SHUT_DOWN, "the wait was cancelled")
             for outer in reversed(self._outers()):
                 self._follow(outer)
+            # An earlier, orderly stop may have left a job's task running.
+            if self.is_endangered and self.on_stop:
+                self.on_stop()
 
     def _apply_deadlines(self) -> bool:
         """Returns true if the lease has ended or is about to."""
