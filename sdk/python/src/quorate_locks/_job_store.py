@@ -98,7 +98,8 @@ class JobStore:
             acl, _ = await self._requests.send(wire.GetACL(self._path))
             masked = [it for it in acl if it.id.scheme == "digest" and it.id.id.endswith(":x")]
             if not (masked and any(it.id.scheme in ("world", "ip") and it.perms & Permissions.WRITE for it in acl)):
-                return [ACL(it.perms, AUTH_IDS) if it in masked else it for it in acl]
+                # ZooKeeper refuses a list with two equal entries for the login.
+                return list(dict.fromkeys(ACL(it.perms, AUTH_IDS) if it in masked else it for it in acl))
         return self._acl
 
     def _get(self, path: str) -> Response:
