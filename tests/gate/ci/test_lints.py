@@ -38,6 +38,7 @@ def test_scripts(run):
     run(f"{mypy} --exclude /test_ --exclude selftest tests/gate")
     run(f"{mypy} --explicit-package-bases tests/support/fixtures.py tests/support/product.py")
     run(f"{mypy} --explicit-package-bases tests/rehearsals/hosts/conftest.py")
+    run(f"{mypy} --explicit-package-bases tests/rehearsals/jobs/conftest.py")
     run(f"{mypy} --explicit-package-bases bench/report/__main__.py")
     jars = ["curator-client", "curator-framework", "curator-recipes", "zookeeper", "zookeeper-jute"]
     run(
@@ -49,6 +50,7 @@ def test_scripts(run):
     for module in ["tests/crash/linearizability", "bench/free_lock"]:
         assert run.output("gofmt -l", module) == "", "run gofmt on these files"
         run(f"go vet -C {module} ./...")
+    assert run.output("gofmt -l tests/rehearsals/jobs") == "", "run gofmt on these files"
     run("go test -C tests/crash/linearizability ./...")
 
 
