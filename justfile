@@ -110,9 +110,9 @@ release *kinds:
 benchmarks *arguments: zookeeper-jars
     .ci/setup
     sdk/check drivers
-    go mod download -C bench/free_lock
+    go mod download -C tests/bench/free_lock
     cargo build --locked --profile dist -p quorate-cli -p quorate-bench
-    PATH="$PWD/target/ci-python/bin:$PATH" python3 -m bench.report --etcd-tools "$(tests/compatibility/etcd/install-etcd)" --zookeeper-jars target/gray-zookeeper {{arguments}}
+    PATH="$PWD/target/ci-python/bin:$PATH" python3 -m tests.bench.report --etcd-tools "$(tests/compatibility/etcd/install-etcd)" --zookeeper-jars target/gray-zookeeper {{arguments}}
 
 # Run quorate-bench with the given arguments
 bench *arguments:
@@ -122,18 +122,18 @@ bench *arguments:
 # Measure Quorate, etcd and ZooKeeper with slow disks and faulty links; needs root: `just gray-failures region --rounds 5`
 gray-failures *arguments: zookeeper-jars
     cargo build --profile dist -p quorate-cli
-    bench/gray/run.py --etcd-tools "$(tests/compatibility/etcd/install-etcd)" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
+    tests/bench/gray/run.py --etcd-tools "$(tests/compatibility/etcd/install-etcd)" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
 
 # Measure Quorate, etcd and ZooKeeper with 1 ms round trips and 2 ms syncs; needs root: `just zones --only lock`
 zones *arguments: zookeeper-jars
-    go mod download -C bench/free_lock
+    go mod download -C tests/bench/free_lock
     cargo build --profile dist -p quorate-cli -p quorate-bench
-    bench/zones/run target/dist/quorate-bench --etcd "$(tests/compatibility/etcd/install-etcd)/etcd" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
+    tests/bench/zones/run target/dist/quorate-bench --etcd "$(tests/compatibility/etcd/install-etcd)/etcd" --zookeeper-classpath "target/gray-zookeeper/*" {{arguments}}
 
 [private]
 zookeeper-jars:
     rm -rf target/gray-zookeeper
-    mvn -q -B -f bench/gray dependency:copy-dependencies -DoutputDirectory="$PWD/target/gray-zookeeper"
+    mvn -q -B -f tests/bench/gray dependency:copy-dependencies -DoutputDirectory="$PWD/target/gray-zookeeper"
 
 # Test the client crate against ZooKeeper and Quorate: one server, three servers, and three with kills
 client: binary

@@ -14,20 +14,20 @@ use std::process::Command;
 const DIGITS: usize = 10;
 /// The directories of the binary's crates. A test compares them with Cargo's dependency tree.
 const CRATES: [&str; 14] = [
-    "certificates",
     "cli",
     "cli/allocator",
     "client",
-    "console",
-    "etcd",
-    "etcd-files",
-    "kerberos",
     "protocol",
+    "protocol/certificates",
+    "protocol/kerberos",
     "recipes",
     "server",
-    "state",
-    "testing",
-    "zookeeper-files",
+    "server/console",
+    "server/etcd",
+    "server/etcd-files",
+    "server/state",
+    "server/testing",
+    "server/zookeeper-files",
 ];
 /// The sources within each crate.
 const CRATE_SOURCES: [&str; 4] = ["Cargo.toml", "build.rs", "src", "assets"];

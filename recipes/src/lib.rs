@@ -255,7 +255,7 @@ mod pages {
     mod client_readme {}
     #[doc = include_str!("../README.md")]
     mod recipes_readme {}
-    #[doc = include_str!("../../testing/README.md")]
+    #[doc = include_str!("../../server/testing/README.md")]
     mod testing_readme {}
     #[cfg(feature = "metrics")]
     #[doc = include_str!("../../docs/recipes/observability.md")]

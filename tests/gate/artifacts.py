@@ -14,7 +14,7 @@ from commands import ROOT
 FILES = ROOT / "target/release-files"
 # These can change after the build. Everything else ships: in the files, or as source, like the libraries and the chart.
 NOT_SHIPPED = [
-    *("*.md", "docs", "tests", "*/tests/*", "*/src/test/*", "*_test.go", "bench", ".ci", ".config", ".github"),
+    *("*.md", "docs", "tests", "*/tests/*", "*/src/test/*", "*_test.go", ".ci", ".config", ".github"),
     *("justfile", ".cargo/runner", "ruff.toml", "sdk/check", "sdk/conformance", "sdk/pages", "examples/try"),
     *("packaging/try-*", "packaging/helm/check"),
 ]

@@ -42,7 +42,7 @@ fn whatever_names_the_version_names_this_one() {
     let mut named = 0;
     for (path, before) in [
         ("Cargo.toml", "version = \""),
-        ("testing/Cargo.toml", "version = \""),
+        ("server/testing/Cargo.toml", "version = \""),
         ("packaging/helm/quorate/Chart.yaml", "ersion: "),
         ("packaging/compose.yaml", "quorate:"),
         ("docs/install.md", "quorate_"),
@@ -78,7 +78,7 @@ fn whatever_names_the_version_names_this_one() {
 fn the_lock_files_of_other_workspaces_have_this_version() {
     for path in [
         "tests/fuzz/Cargo.lock",
-        "bench/clients/Cargo.lock",
+        "tests/bench/clients/Cargo.lock",
         "examples/Cargo.lock",
     ] {
         let text = read(path);

@@ -212,7 +212,7 @@ mod tests {
         let rows = rows.collect::<Vec<_>>().join("\n");
         let page = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../tests/end-to-end/entry_points/README.md"
+            "/../../tests/end-to-end/entry_points/README.md"
         );
         let has_rows = std::fs::read_to_string(page)
             .unwrap()

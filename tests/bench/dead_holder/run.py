@@ -244,7 +244,7 @@ def trial(setup: Setup, directory: Path, name: str, delay_seconds: float) -> flo
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    binary = os.environ.get("QUORATE_BIN", str(HERE.parents[1] / "target/dist/quorate"))
+    binary = os.environ.get("QUORATE_BIN", str(HERE.parents[2] / "target/dist/quorate"))
     parser.add_argument("-n", "--kills", type=int, default=10, help="kills per setup (default: 10)")
     parser.add_argument("--quorate", default=binary, help="binary (default: QUORATE_BIN, or target/dist/quorate)")
     parser.add_argument("--zookeeper-classpath", help="class path of the ZooKeeper server (default: Debian's jars)")

@@ -1,4 +1,4 @@
-// Uses a recipe of Curator as bench/src/features/recipes.rs uses Quorate's. Arguments: recipe, size, server, proxy.
+// Uses a recipe of Curator as tests/bench/src/features/recipes.rs uses Quorate's. Arguments: recipe, size, server, proxy.
 // It writes one byte when it is prepared, runs after it has read one, and writes another when it has finished.
 
 import java.util.concurrent.atomic.AtomicInteger;

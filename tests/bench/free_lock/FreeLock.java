@@ -1,4 +1,4 @@
-// Takes and releases a Curator InterProcessMutex on a new path each time, for bench/src/free_lock.rs.
+// Takes and releases a Curator InterProcessMutex on a new path each time, for tests/bench/src/free_lock.rs.
 // Arguments: servers, root path, sessions, workers per session, milliseconds.
 
 import java.util.ArrayList;

@@ -1,4 +1,4 @@
-// Takes and releases a concurrency.Mutex with a new name each time, for bench/src/free_lock.rs.
+// Takes and releases a concurrency.Mutex with a new name each time, for tests/bench/src/free_lock.rs.
 // Arguments: servers, name prefix, sessions, workers per session, milliseconds.
 package main
 

@@ -12,7 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 sys.path += [str(ROOT), str(ROOT / "sdk/conformance")]
 from faults import FAULTS, Stage  # noqa: E402
 from holders import BUILD  # noqa: E402

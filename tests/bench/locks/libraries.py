@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial, update_wrapper
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 sys.path += [str(ROOT), str(ROOT / "sdk/conformance")]
 from clients import Client  # noqa: E402
 from measure import LANGUAGES, LOCKS, LOGS, METRICS, RUN_MS, Metric, compare, table_rows  # noqa: E402

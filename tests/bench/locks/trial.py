@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Are there ever two? Commands under `quorate lock`, `etcdctl lock` and kazoo's Lock, while one thing goes wrong.
 
-    bench/locks/trial.py --quorate target/dist/quorate [--trials 100] [--etcd DIR]
+    tests/bench/locks/trial.py --quorate target/dist/quorate [--trials 100] [--etcd DIR]
 
 Of each pair, one command holds the lock and one waits; then the holder's process is killed, or stopped until the
 other has begun, or its network is cut. The commands are the witnesses: each takes a file lock for as long as anything
@@ -32,7 +32,7 @@ from typing import NamedTuple
 
 from kazoo.client import KazooClient
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 sys.path += [str(ROOT), str(ROOT / "sdk/conformance"), str(ROOT / "sdk/python/src")]
 import holders as drivers  # noqa: E402
 

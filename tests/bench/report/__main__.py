@@ -12,9 +12,9 @@ import sys
 import time
 from pathlib import Path
 
-from bench.report import plot, tables
-from bench.report.parts import PARTS, Setup, run
-from bench.report.samples import Samples
+from tests.bench.report import plot, tables
+from tests.bench.report.parts import PARTS, Setup, run
+from tests.bench.report.samples import Samples
 from tests.support.product import ROOT
 
 PAGES = ["docs/benchmarks.md", "README.md"]
@@ -47,7 +47,7 @@ def measure(setup: Setup, directory: Path) -> tables.Run:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python3 -m bench.report", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python3 -m tests.bench.report", description=__doc__)
     parser.add_argument("--quorate", type=Path, default=ROOT / "target/dist/quorate", help="the release's binary")
     parser.add_argument("--bench", type=Path, default=ROOT / "target/dist/quorate-bench")
     parser.add_argument("--etcd-tools", type=Path, required=True, help="the directory of etcd and etcdctl")

@@ -1,9 +1,9 @@
-"""The manual's section on single features, from `quorate-bench features` and bench/locks/libraries.py."""
+"""The manual's section on single features, from `quorate-bench features` and tests/bench/locks/libraries.py."""
 
 from collections.abc import Iterator
 
-from bench.report.parts import LANGUAGES
-from bench.report.samples import Samples, table
+from tests.bench.report.parts import LANGUAGES
+from tests.bench.report.samples import Samples, table
 
 # A row's title, with a place for the size; its figure; and its sizes.
 Row = tuple[str, str, list[int]]

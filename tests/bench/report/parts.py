@@ -52,7 +52,7 @@ def load(systems: list[str], setup: Setup, samples: Path) -> str:
 
 def zones(systems: list[str], setup: Setup, samples: Path) -> str:
     flags = [f"--rounds={setup.rounds}", *only("at a follower", "set, 1 KiB, 30 x 10", "sync and get, 1 KiB, 1 x 1")]
-    return run("bench/zones/run", setup.bench, *systems, *flags, *setup.bench_flags(samples))
+    return run("tests/bench/zones/run", setup.bench, *systems, *flags, *setup.bench_flags(samples))
 
 
 def memory(setup: Setup, samples: Path) -> str:
@@ -71,7 +71,7 @@ def features(names: str, setup: Setup, samples: Path) -> str:
 
 def faults(arguments: list[str], setup: Setup, samples: Path) -> str:
     flags = [f"--rounds={setup.rounds}", f"--etcd-tools={setup.etcd_tools}", f"--samples={samples}"]
-    return run(sys.executable, "bench/gray/run.py", *arguments, *flags, *setup.programs())
+    return run(sys.executable, "tests/bench/gray/run.py", *arguments, *flags, *setup.programs())
 
 
 def add(samples: Path, system: str, figure: str, value: int) -> None:
@@ -81,20 +81,20 @@ def add(samples: Path, system: str, figure: str, value: int) -> None:
 
 def overlaps(trials: int, arguments: list[str], setup: Setup, samples: Path) -> str:
     flags = [f"--quorate={setup.quorate}", f"--trials={trials}", "--fault=cut off"]
-    report = run(sys.executable, "bench/locks/trial.py", *flags, *arguments)
+    report = run(sys.executable, "tests/bench/locks/trial.py", *flags, *arguments)
     for tool, count in re.findall(r"^(\w+ \w+) +(\d+)$", report, re.MULTILINE):
         add(samples, tool, "overlaps", int(count))
     return report
 
 
 def holders(setup: Setup, samples: Path) -> str:
-    report = run(sys.executable, "bench/locks/failover.py", **setup.sdk_variables())
+    report = run(sys.executable, "tests/bench/locks/failover.py", **setup.sdk_variables())
     samples.write_text(report)
     return report
 
 
 def libraries(setup: Setup, samples: Path) -> str:
-    report = run(sys.executable, "bench/locks/libraries.py", f"--runs={setup.rounds}", **setup.sdk_variables())
+    report = run(sys.executable, "tests/bench/locks/libraries.py", f"--runs={setup.rounds}", **setup.sdk_variables())
     samples.write_text(report)
     return report
 

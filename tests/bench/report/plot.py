@@ -7,9 +7,9 @@ import matplotlib
 from matplotlib.figure import Figure
 from matplotlib.ticker import LogLocator, NullFormatter, StrMethodFormatter
 
-from bench.report.tables import COLUMNS, Run
+from tests.bench.report.tables import COLUMNS, Run
 
-# Clients x requests in flight, as in `curve()` of bench/src/compare.rs.
+# Clients x requests in flight, as in `curve()` of tests/bench/src/compare.rs.
 LOADS = ["3 x 1", "9 x 1", "30 x 1", "30 x 3", "30 x 10", "30 x 30"]
 # Colours that stay distinct with colour blindness.
 COLOURS = {"Quorate": "#0072b2", "ZooKeeper": "#d55e00", "etcd": "#009e73"}

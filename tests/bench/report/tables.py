@@ -3,9 +3,9 @@
 import re
 import statistics
 
-from bench.report.features import features
-from bench.report.parts import COMMAND_TRIALS, LANGUAGES, LIBRARY_TRIALS
-from bench.report.samples import Samples, number, spread, table
+from tests.bench.report.features import features
+from tests.bench.report.parts import COMMAND_TRIALS, LANGUAGES, LIBRARY_TRIALS
+from tests.bench.report.samples import Samples, number, spread, table
 
 Run = dict[str, Samples]
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.report.samples import Samples, number, spread
-from bench.report.tables import FREE_LOCK, fill, locks
+from tests.bench.report.samples import Samples, number, spread
+from tests.bench.report.tables import FREE_LOCK, fill, locks
 
 
 @pytest.mark.parametrize(

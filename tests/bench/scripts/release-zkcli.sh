@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Notes a release, makes it the current one unless somebody else was faster, and keeps the newest five.
-# To run it: SERVER=127.0.0.1:2181 bench/scripts/release-zkcli.sh 1.2.3
+# To run it: SERVER=127.0.0.1:2181 tests/bench/scripts/release-zkcli.sh 1.2.3
 set -euo pipefail
 
 release=$1

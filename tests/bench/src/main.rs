@@ -1,7 +1,7 @@
 //! A load generator for any server that speaks ZooKeeper's protocol, and the comparison of Quorate
 //! with Apache ZooKeeper that is made with it.
 //!
-//! `bench/README.md` says what is measured and how. Whatever goes wrong ends the command with
+//! `tests/bench/README.md` says what is measured and how. Whatever goes wrong ends the command with
 //! exit code 1: a run with an error in it has no figure.
 
 mod bystander;
@@ -107,7 +107,7 @@ enum Command {
     Strain(strain::StrainArgs),
     /// Delete, list and watch large subtrees with quorate-client, on Quorate and on ZooKeeper
     Subtrees(subtrees::SubtreesArgs),
-    /// Compare three servers each with 1 ms round trips and 2 ms syncs; start it through bench/zones/run
+    /// Compare three servers each with 1 ms round trips and 2 ms syncs; start it through tests/bench/zones/run
     Zones(zones::ZonesArgs),
 }
 

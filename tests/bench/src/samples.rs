@@ -1,4 +1,4 @@
-//! Writes each measurement as a line of JSON, from which `bench/report` computes the published figures.
+//! Writes each measurement as a line of JSON, from which `tests/bench/report` computes the published figures.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures how long `quorate dev` takes from its start to its JSON description: bench/startup/run.py BINARY
+"""Measures how long `quorate dev` takes from its start to its JSON description: tests/bench/startup/run.py BINARY
 
 The data is in the temporary directory, so the result includes that disk's syncs.
 """

@@ -34,12 +34,12 @@ def test_scripts(run):
     run("ruff check --no-cache", *python)
     run("ruff format --no-cache --check", *python)
     mypy = "mypy --strict --cache-dir target/mypy"
-    run(f"{mypy} packaging/embed packaging/python/quorate_server bench/startup/run.py")
+    run(f"{mypy} packaging/embed packaging/python/quorate_server tests/bench/startup/run.py")
     run(f"{mypy} --exclude /test_ --exclude selftest tests/gate")
     run(f"{mypy} --explicit-package-bases tests/support/fixtures.py tests/support/product.py")
     run(f"{mypy} --explicit-package-bases tests/rehearsals/hosts/conftest.py")
     run(f"{mypy} --explicit-package-bases tests/rehearsals/jobs/conftest.py")
-    run(f"{mypy} --explicit-package-bases bench/report/__main__.py")
+    run(f"{mypy} --explicit-package-bases tests/bench/report/__main__.py")
     jars = ["curator-client", "curator-framework", "curator-recipes", "zookeeper", "zookeeper-jute"]
     run(
         # The jars' manifests name other jars that need not exist.
@@ -47,7 +47,7 @@ def test_scripts(run):
         ":".join(f"/usr/share/java/{it}.jar" for it in jars),
         *ROOT.glob("packaging/maven/example/src/main/java/*.java"),
     )
-    for module in ["tests/crash/linearizability", "bench/free_lock"]:
+    for module in ["tests/crash/linearizability", "tests/bench/free_lock"]:
         assert run.output("gofmt -l", module) == "", "run gofmt on these files"
         run(f"go vet -C {module} ./...")
     assert run.output("gofmt -l tests/rehearsals/jobs") == "", "run gofmt on these files"
@@ -60,7 +60,7 @@ def test_workflows(run):
 
 def test_gate(run):
     run("python3 -m pytest tests/gate/selftest.py")
-    run("python3 -m pytest -p no:cacheprovider bench/report")
+    run("python3 -m pytest -p no:cacheprovider tests/bench/report")
 
 
 def test_clippy(run):

@@ -37,7 +37,7 @@ def test_platforms(run):
 
 @pytest.mark.background
 def test_benchmark_clients(run):
-    run("cargo check --manifest-path bench/clients/Cargo.toml --locked")
+    run("cargo check --manifest-path tests/bench/clients/Cargo.toml --locked")
 
 
 def build_for_arm(run):

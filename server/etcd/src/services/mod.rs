@@ -156,7 +156,7 @@ mod tests {
         let pages = PAGES.map(|(path, _)| format!("| `{path}` | Nothing |\n"));
         let page = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../tests/end-to-end/entry_points/README.md"
+            "/../../tests/end-to-end/entry_points/README.md"
         );
         let text = std::fs::read_to_string(page).unwrap();
         for rows in [calls.collect(), pages.concat()] {

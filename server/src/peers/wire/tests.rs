@@ -379,7 +379,7 @@ fn control_lane_messages_keep_their_version_1_encoding() {
     }
 }
 
-/// The entry and snapshot formats of version 2 have their samples in `state/tests/formats`.
+/// The entry and snapshot formats of version 2 have their samples in `server/state/tests/formats`.
 #[test]
 fn version_2_messages_keep_their_encoding() {
     check_bytes(Kind::Request, 48, &PeerRequest::KnowsKv, b"\xa7KnowsKv");

@@ -1,4 +1,4 @@
-//! Curator's counterparts of [`super::recipes`], which `bench/features/Recipes.java` runs.
+//! Curator's counterparts of [`super::recipes`], which `tests/bench/features/Recipes.java` runs.
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};

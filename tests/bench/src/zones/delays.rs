@@ -1,6 +1,6 @@
 //! A relay that delays the traffic between servers, and a probe that measures the actual round trip and sync times.
 //!
-//! The firewall rules in `bench/zones/run` send all connections for [`PEER_HOST`] to the relay, so servers need no special
+//! The firewall rules in `tests/bench/zones/run` send all connections for [`PEER_HOST`] to the relay, so servers need no special
 //! configuration. Both run with real-time priority, which keeps them punctual while the servers use all cores. Their threads
 //! end with the process.
 
@@ -77,7 +77,7 @@ pub(super) async fn start(dir: &Path) -> Result<DelaySamples> {
     let fastest = results.0.lock().iter().map(|it| it.round_trip).min();
     let overhead = fastest.and_then(|fastest| fastest.checked_sub(ROUND_TRIP));
     let overhead =
-        overhead.context("traffic is not delayed: start this command through bench/zones/run")?;
+        overhead.context("traffic is not delayed: start this command through tests/bench/zones/run")?;
     *one_way.lock() = ROUND_TRIP.saturating_sub(overhead) / 2;
     Ok(results)
 }

@@ -1,6 +1,6 @@
 //! Three servers as if in three availability zones: 1 ms round trips between them, and 2 ms syncs.
 //!
-//! `bench/zones/run` starts this command in a network namespace and delays the syncs. The workloads are those of
+//! `tests/bench/zones/run` starts this command in a network namespace and delays the syncs. The workloads are those of
 //! [`crate::compare`]. Each run is compared with the delays that were measured during it.
 
 mod delays;

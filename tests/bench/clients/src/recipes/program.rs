@@ -8,7 +8,7 @@ use crate::library::Failure;
 
 const PROGRAMS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../tests/compatibility/recipes"
+    "/../../compatibility/recipes"
 );
 /// Where Debian puts jars.
 const JARS_FOLDER: &str = "/usr/share/java";

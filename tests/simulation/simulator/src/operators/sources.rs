@@ -254,7 +254,7 @@ impl Wal {
     }
 }
 
-/// A protobuf message. The field numbers are those in `etcd-files/src/proto.rs`.
+/// A protobuf message. The field numbers are those in `server/etcd-files/src/proto.rs`.
 #[derive(Default)]
 struct Message(Vec<u8>);
 
