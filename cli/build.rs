@@ -52,29 +52,19 @@ fn main() {
         "" => version.to_owned(),
         commit => format!("{version} ({commit})"),
     };
-    let slow_build = slow_build().unwrap_or_default();
+    let is_debug = std::env::var("OPT_LEVEL").is_ok_and(|it| it == "0" || it == "1");
     // The build kind follows the fields that scripts parse, on the same line.
-    let version = match slow_build {
-        "" => version,
-        build => format!("{version} [{build} build]"),
+    let version = match is_debug {
+        true => format!("{version} [debug build]"),
+        false => version,
     };
-    println!("cargo::rustc-env=QUORATE_SLOW_BUILD={slow_build}");
+    println!("cargo::rustc-env=QUORATE_IS_DEBUG={is_debug}");
     println!("cargo::rustc-env=QUORATE_LONG_VERSION={version}");
     println!("cargo::rustc-env={VARIABLE}={commit}");
     println!(
         "cargo::rustc-env=QUORATE_COMMIT_TIME={}",
         time().unwrap_or_default()
     );
-}
-
-/// Names the build if it is not fully optimized. Cargo reports only the built-in profile that a profile inherits from.
-fn slow_build() -> Option<&'static str> {
-    let variable = |name| std::env::var(name).unwrap_or_default();
-    match (&*variable("OPT_LEVEL"), &*variable("PROFILE")) {
-        ("0" | "1", "release") => Some("quick"),
-        ("0" | "1", _) => Some("debug"),
-        _ => None,
-    }
 }
 
 fn packed() -> Option<String> {

@@ -95,6 +95,7 @@ jobs:
           python-version: "3.15"
       - run: rustup toolchain install
       - run: .ci/suite readme
+      - run: .ci/suite tools
       - run: .ci/suite end-to-end
 
   macos:
@@ -121,4 +122,4 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
       - run: cargo install --locked --debug cargo-deny@0.22.3
-      - run: cargo deny --locked check advisories
+      - run: cargo deny --locked check --config .config/deny.toml advisories

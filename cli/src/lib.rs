@@ -169,10 +169,10 @@ impl<T, E: fmt::Display> OrFail<T> for Result<T, E> {
     }
 }
 
-/// Makes a panic end the process in an optimized build from packaged crates, which lacks the workspace's `panic = "abort"`.
+/// Makes a panic end the process in a build without `panic = "abort"`: a debug build, or one from packaged crates.
 /// A server that has lost an invariant must not continue without the task that panicked.
 fn abort_on_panic() {
-    if cfg!(all(panic = "unwind", not(debug_assertions))) {
+    if cfg!(panic = "unwind") {
         let report = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             report(panic);
@@ -374,4 +374,27 @@ fn one_line_of(error: &clap::Error) -> String {
     let tip = paragraphs.iter().find(|text| text.starts_with("tip: "));
     let tip = tip.map_or_else(String::new, |tip| format!(" ({tip})"));
     format!("{what}{tip}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::Command;
+
+    #[test]
+    fn a_panic_on_any_thread_ends_the_process() {
+        const CHILD: &str = "PANIC_IN_THIS_PROCESS";
+        if std::env::var_os(CHILD).is_some() {
+            super::abort_on_panic();
+            let _ = std::thread::spawn(|| panic!("an invariant is lost")).join();
+            return;
+        }
+        // A core dump would land in the working directory.
+        let directory = tempfile::tempdir().unwrap();
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.arg("a_panic_on_any_thread_ends_the_process");
+        let ended = child.env(CHILD, "1").current_dir(&directory).output();
+        let abort = rustix::process::Signal::ABORT.as_raw();
+        assert_eq!(ended.unwrap().status.signal(), Some(abort));
+    }
 }

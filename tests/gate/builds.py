@@ -12,6 +12,8 @@ RELEASES = (ROOT / "tests/gate/releases.txt").read_text().split()
 OLDEST_RELEASE, LAST_RELEASE = RELEASES[0], RELEASES[-1]
 
 TARGET = ROOT / "target"
+# Cargo locks its target directory, and the tests must not wait for a lint.
+LINTS = TARGET / "lints"
 # Selecting the whole workspace gives dependencies the same features everywhere, so they are compiled once.
 CARGO_TEST = "cargo test --workspace --locked --no-fail-fast"
 NEXTEST = "cargo nextest run --workspace --locked"
@@ -28,7 +30,7 @@ def selected_tests(run: Runner, selection: str, /, **variables: Word) -> None:
 
 def debug_binary(run: Runner) -> Path:
     # A part of the README command's build, so the binary is compiled once.
-    run(f"{CARGO_TEST} --no-run --test quorate")
+    run("cargo build --locked")
     return TARGET / "debug/quorate"
 
 
@@ -77,6 +79,11 @@ def released_sources(run: Runner, release: str) -> Path:
     """Returns a fresh copy of a release's files."""
     extract(run, release, sources := TARGET / "released-sources")
     return sources
+
+
+def rustdoc(run: Runner, *selection: str) -> None:
+    command = "cargo doc --lib --no-deps --all-features --locked --keep-going"
+    run(command, *selection, RUSTDOCFLAGS="-D warnings", CARGO_TARGET_DIR=LINTS)
 
 
 def proofs(run: Runner) -> None:

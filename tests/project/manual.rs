@@ -171,8 +171,9 @@ fn every_item_named_in_the_architecture_exists() {
 fn the_architecture_names_every_crate() {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     let workspace = fs::read_to_string(root().join("Cargo.toml")).unwrap();
-    let members = workspace.lines().find(|line| line.starts_with("members"));
-    let members: Vec<&str> = members.unwrap().split('"').skip(1).step_by(2).collect();
+    let (_, members) = workspace.split_once("\nmembers = [").unwrap();
+    let (members, _) = members.split_once(']').unwrap();
+    let members: Vec<&str> = members.split('"').skip(1).step_by(2).collect();
     let named: Vec<&str> = prose(&page).flat_map(quoted).collect();
     for member in &members {
         assert!(

@@ -6,7 +6,7 @@ use std::{env, fs};
 
 use clap::{Arg, Command};
 
-const REGENERATE: &str = "QUORATE_WRITE_MANUAL=1 cargo test -p quorate-cli --lib reference";
+const REGENERATE: &str = "QUORATE_WRITE_MANUAL=1 cargo test --lib reference";
 
 #[test]
 fn the_reference_page_matches_the_help() {

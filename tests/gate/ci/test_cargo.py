@@ -14,6 +14,10 @@ def test_readme(run):
     run(".ci/check readme")
 
 
+def test_tools(run):
+    run(".ci/check tools")
+
+
 def test_end_to_end(run, binary):
     run(f"{NEXTEST} --test end_to_end -- {SKIP_SLOW}")
 

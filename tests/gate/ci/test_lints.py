@@ -7,8 +7,6 @@ import pytest
 from commands import ROOT
 
 pytestmark = pytest.mark.background
-# Cargo locks its target directory, and the tests must not wait for a lint.
-LINTS = builds.TARGET / "lints"
 
 
 def scripts(run, extensions, interpreter):
@@ -64,15 +62,12 @@ def test_gate(run):
 
 
 def test_clippy(run):
-    run(".ci/check clippy", CARGO_TARGET_DIR=LINTS)
+    run(".ci/check clippy", CARGO_TARGET_DIR=builds.LINTS)
 
 
 def test_rustdoc(run):
-    run(
-        "cargo doc --workspace --lib --no-deps --all-features --locked --keep-going",
-        RUSTDOCFLAGS="-D warnings",
-        CARGO_TARGET_DIR=LINTS,
-    )
+    """The release check documents the internal crates too."""
+    builds.rustdoc(run, *(f"--package=quorate-{it}" for it in ["client", "recipes", "testing", "features"]))
 
 
 def test_model_lints(run):

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from builds import TARGET
+from builds import TARGET, rustdoc
 from commands import ROOT
 
 # The targets' standard libraries are built from source, so that one component serves all of them.
@@ -33,6 +33,11 @@ def test_platforms(run):
             **BUILD_STD,
             **{f"CC_{suffix}": f"{ROOT}/.ci/zig-cc {zig}", f"AR_{suffix}": "python3 -m ziglang ar"},
         )
+
+
+@pytest.mark.background
+def test_internal_rustdoc(run):
+    rustdoc(run, "--workspace")
 
 
 @pytest.mark.background

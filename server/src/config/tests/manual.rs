@@ -64,7 +64,7 @@ fn the_manual_has_the_table_of_keys() {
     if std::env::var_os("QUORATE_WRITE_MANUAL").is_some() {
         fs::write(PAGE, &written).unwrap();
     } else {
-        let remedy = "QUORATE_WRITE_MANUAL=1 cargo test -p quorate-server --lib manual";
+        let remedy = "QUORATE_WRITE_MANUAL=1 cargo test --lib manual";
         assert!(
             page == written,
             "this writes the page as keys.rs has it: {remedy}"
