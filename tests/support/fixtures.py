@@ -41,7 +41,7 @@ def pytest_configure() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def known_environment() -> None:
-    assert os.access(QUORATE, os.X_OK), f"cannot run {QUORATE}: build it with `just binary`, or set QUORATE_BIN"
+    assert os.access(QUORATE, os.X_OK), f"cannot run {QUORATE}: build it with `cargo build`, or set QUORATE_BIN"
     use_known_environment()
 
 

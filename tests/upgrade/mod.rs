@@ -1,4 +1,4 @@
-//! Servers of a released version in one ensemble with servers of this version. `just upgrade COMMIT` builds the
+//! Servers of a released version in one ensemble with servers of this version. `.ci/suite upgrade COMMIT` builds the
 //! released binary and runs these tests. They are part of the `end_to_end` binary, whose helpers they use.
 
 mod ensemble;
@@ -13,6 +13,6 @@ use quorate_tests::prerequisites::require_higher_tier;
 fn released() -> PathBuf {
     require_higher_tier("a released binary");
     std::env::var_os("QUORATE_RELEASED")
-        .expect("QUORATE_RELEASED must name a released binary; `just upgrade COMMIT` builds one")
+        .expect("QUORATE_RELEASED must name a released binary; `.ci/suite upgrade COMMIT` builds one")
         .into()
 }

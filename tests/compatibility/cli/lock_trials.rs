@@ -5,7 +5,7 @@
 //! themselves: while any process of one is alive, it holds a file lock that the other tries to take when it
 //! starts. Both also append their token to a shared record at every step.
 //!
-//! `QUORATE_TRIALS=200` sets the number of pairs per fault (`just lock-trials 200`).
+//! `QUORATE_TRIALS=200` sets the number of pairs per fault (`.ci/suite lock-trials`).
 //! `QUORATE_TRIAL_SERVERS=apache` uses Apache ZooKeeper servers.
 
 use std::fs::{self, File};

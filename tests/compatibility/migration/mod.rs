@@ -2,7 +2,7 @@
 //!
 //! Both products use the same `zoo.cfg` and the same directories. kazoo, Curator and ZooKeeper's own client
 //! hold locks, a leader latch, ephemeral znodes and watches, and write all the time; each says what it was
-//! told. `just switch 20` replaces the servers that often, and `just switch-gap` measures how long clients are
+//! told. `QUORATE_SWITCHES=20` replaces the servers that often, and `just switch-gap` measures how long clients are
 //! without an answer.
 
 mod clients;

@@ -1,7 +1,7 @@
 //! Real processes under faults: whole runs drawn from seeds, each in a network of its own with disks of
 //! its own, recorded and judged.
 //!
-//! `just faults --runs 100` for a long form with a `quick` build; without arguments, one short
+//! `just faults --runs 100` for a long form; without arguments, one short
 //! run. Seeds start at 1 unless `--seed` is given, and a missing prerequisite is a failure.
 //!
 //! The last line is a figure, and the exit code is not 0 if

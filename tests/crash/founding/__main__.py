@@ -1,4 +1,4 @@
-"""Tests how ensembles begin, with real processes. `just founding` runs this with the variables below.
+"""Tests how ensembles begin, with real processes. `.ci/suite founding` runs this with the variables below.
 
 The cases are named scenario/NAME, tls/NAME, kill/NAME/PART, release/NAME/PART, sample/COMMIT/NAME and schedule/SEED.
 Each runs in its own PID and network namespaces, which have only the loopback interface. Requires root, iproute2,

@@ -85,7 +85,7 @@ pub fn quorate_binary() -> io::Result<PathBuf> {
     let binary = profile.join("quorate");
     if !binary.exists() {
         let what = format!(
-            "{} is missing: run `cargo build --workspace --bin quorate` with this profile, or set QUORATE_BIN",
+            "{} is missing: run `cargo build` with this profile, or set QUORATE_BIN",
             binary.display()
         );
         return Err(io::Error::new(io::ErrorKind::NotFound, what));
