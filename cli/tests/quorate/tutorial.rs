@@ -1,4 +1,4 @@
-//! Runs every command of `docs/tutorial.md`, in order, against `quorate dev`.
+//! Runs every command of `docs/tutorial.md`, in order, against `quorate dev`, and those of the README's quick start.
 //!
 //! By default a command must succeed and print the lines shown below it. A `<!-- test: ... -->` comment
 //! before a code block changes that:
@@ -17,10 +17,12 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use tempfile::TempDir;
 
 use crate::dev::free_ports;
 use crate::environment::isolated;
+use crate::lone::Lone;
 use crate::run::document;
 
 /// The connect string and the leader's process id, as the page shows them.
@@ -225,4 +227,30 @@ fn every_tutorial_command_works_as_shown() {
         }
     }
     assert!(running.is_empty(), "the page leaves a command running");
+}
+
+#[test]
+fn the_quick_start_works_as_shown() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let mut server = Lone::new(directory.path());
+    server.start();
+    // In this zone it is about noon, so the day does not end between two commands.
+    let zone = format!("AAA{}", Timestamp::now().as_second() / 3600 % 24 - 12);
+    let exported = [("QUORATE_SERVER", server.address()), ("TZ", zone)];
+    let shell = Shell {
+        directory,
+        exported: exported.map(|(name, it)| (name.to_owned(), it)).into(),
+    };
+    let (_, block) = document("README.md").split_once("```console\n").unwrap();
+    let (block, _) = block.split_once("```").unwrap();
+    let steps = Vec::from_iter(block.split("$ quorate ").skip(1));
+    assert!(steps.len() >= 3, "{block}");
+    let without_dates = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "0");
+    for step in steps {
+        let (line, shown) = step.split_once('\n').unwrap();
+        let done = shell.command(&format!("quorate {line}")).output().unwrap();
+        assert!(done.status.success(), "{line}: {done:?}");
+        let printed = String::from_utf8_lossy(&done.stdout);
+        assert_eq!(without_dates(&printed), without_dates(shown), "{line}");
+    }
 }
