@@ -5,7 +5,7 @@
 
 mod grace;
 mod holder;
-mod released;
+mod shutdown;
 
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt as _;

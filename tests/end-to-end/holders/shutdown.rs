@@ -25,7 +25,7 @@ use tokio::time::{interval, sleep, timeout};
 
 use super::{LIMIT, until};
 
-const TEST: &str = "holders::released::released_programs_exit_with_0_and_hand_over_without_a_timer";
+const TEST: &str = "holders::shutdown::released_programs_exit_with_0_and_hand_over_without_a_timer";
 const PROGRAM_VARIABLE: &str = "QUORATE_TEST_PROGRAM";
 
 const LONG: Duration = Duration::from_secs(3600);
