@@ -1,9 +1,8 @@
-//! Programs in the forms that the manuals of 0.2.0 and 0.3.0 teach, by default and with `Overrun::Abort`, in processes of their own.
+//! The ways in which a program that holds a lock shuts down, by default and with `Overrun::Abort`, in processes of their own.
 //!
-//! They use only the API of those releases: do not adapt them to a change. Each must exit with 0. Its session and its lock
-//! delay outlast the test, so a successor proves that the hand-over waited for no timer. The exception is a runtime that
-//! ends without closing its client: that session has to expire. The lock delay applies to it, and to a guard that outlives
-//! its client.
+//! Each program must exit with 0. Its session and its lock delay outlast the test, so a successor proves that the hand-over
+//! waited for no timer. The exception is a runtime that ends without closing its client: that session has to expire. The lock
+//! delay applies to it, and to a guard that outlives its client.
 
 use std::fs::File;
 use std::future::pending;
@@ -25,7 +24,7 @@ use tokio::time::{interval, sleep, timeout};
 
 use super::{LIMIT, until};
 
-const TEST: &str = "holders::shutdown::released_programs_exit_with_0_and_hand_over_without_a_timer";
+const TEST: &str = "holders::shutdown::programs_exit_with_0_and_hand_over_without_a_timer";
 const PROGRAM_VARIABLE: &str = "QUORATE_TEST_PROGRAM";
 
 const LONG: Duration = Duration::from_secs(3600);
@@ -35,9 +34,9 @@ const TICK: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Form {
-    /// The scheduler example of 0.2.0.
+    /// A leader's loop that waits with `until_stopping`.
     LeaderLoop,
-    /// The scheduler example of 0.3.0.
+    /// A leader's loop that waits with `idle`.
     IdleLeaderLoop,
     /// A leader that is stopped by closing its client.
     SpawnedLeader,
@@ -324,7 +323,7 @@ async fn check(program: Program, client: Client) {
 }
 
 #[test]
-fn released_programs_exit_with_0_and_hand_over_without_a_timer() {
+fn programs_exit_with_0_and_hand_over_without_a_timer() {
     if let Ok(program) = std::env::var(PROGRAM_VARIABLE) {
         play(serde_json::from_str(&program).unwrap());
     }
