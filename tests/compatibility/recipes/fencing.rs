@@ -20,7 +20,9 @@ const PATH: &str = "/lock";
 
 fn example(language: &str) -> &'static str {
     let page = document("docs/recipes/fencing.md");
-    let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap();
+    let fence = format!("```{language}\n");
+    assert_eq!(page.matches(&fence).count(), 1, "{language} examples");
+    let (_, rest) = page.split_once(&fence).unwrap();
     rest.split_once("```").unwrap().0
 }
 

@@ -72,9 +72,9 @@ class Release:
                 if shell.poll() is None:
                     os.killpg(shell.pid, signal.SIGKILL)
 
-    def follow(self, heading: str, *blocks: int) -> list[str]:
-        """Runs these code blocks of a section of the guide, or all of them. Returns each command's output."""
-        return [self.run(it) for it in commands(heading, *blocks)]
+    def follow(self, heading: str, *containing: str) -> list[str]:
+        """Runs a section's code blocks that contain these texts, or all of them. Returns each command's output."""
+        return [self.run(it) for it in commands(heading, *containing)]
 
     def install(self, flags: str = "") -> None:
         self.run(f"{INSTALL.command('helm install')} {flags} --wait --wait-for-jobs")
@@ -138,7 +138,7 @@ class Release:
             assert not (pod.volumes["data"] / "initialize").exists(), f"{pod.name} may bootstrap again"
 
 
-def commands(heading: str, *blocks: int) -> list[str]:
-    scripts = guide(heading).blocks("sh")
-    chosen = "".join([scripts[it] for it in blocks] or scripts)
+def commands(heading: str, *containing: str) -> list[str]:
+    steps = guide(heading)
+    chosen = "".join([steps.block(it) for it in containing] or steps.blocks("sh"))
     return Section(heading, f"```sh\n{chosen}```").commands()

@@ -77,7 +77,7 @@ def test_the_platform_or_the_operator_chooses_the_user(release):
     assert owners() == {1000650000}
     release.create("kept")
     release.follow("A copy outside the cluster")
-    release.follow("Replace a member", 0)
+    release.follow("Replace a member", "set-aside")
     assert not requested_ids(), "--reuse-values has restored the default user"
 
     release.upgrade("--set podSecurityContext.runAsUser=1000720000,podSecurityContext.fsGroup=1000720000")

@@ -50,24 +50,24 @@ def back_up(release):
 def restore(release, is_uploaded):
     heading = "Restore a backup"
     release.create("discarded")
-    release.follow(heading, 0)
+    release.follow(heading, "delete pod")
     pods = release.pods()
     until("the pods are alive", lambda: all(it.passes("startupProbe") and it.passes("livenessProbe") for it in pods))
     assert not any(it.passes("readinessProbe") or it.serves() for it in pods)
-    listing, *steps = commands(heading, 1, 2)
+    listing, *steps = commands(heading, "snapshot list", "restore BACKUP")
     if is_uploaded:
-        steps[-1:] = commands(heading, 3)
+        steps[-1:] = commands(heading, "< backup.tar")
     backup = release.run(listing).split(": ")[0]
     for command in steps:
         release.run(command, BACKUP=backup)
-    release.follow(heading, 4)
+    release.follow(heading, "quorate health")
     release.settle()
     release.expect("saved")
     assert all(map(set_aside_in, release.pods()))
 
 
 def undo(release):
-    listing, command = commands("Undo a mistake", 1)
+    listing, command = commands("Undo a mistake", "quorate undo")
     release.run(command, ZXID=re.search(r"0x[0-9a-f]+", release.run(listing))[0])
 
 
@@ -93,7 +93,7 @@ def replace_members(release):
         pod = release.pods()[ordinal]
         before = len(set_aside_in(pod))
         (pod.volumes["data"] / "identity").write_text("corrupt")
-        for command in commands("Replace a member", 0):
+        for command in commands("Replace a member", "set-aside"):
             release.run(command.replace("zk-quorate-2", pod.name).replace("[2]", f"[{ordinal}]"))
         assert len(set_aside_in(pod)) == before + 1
     uids = set(release.uids())
@@ -101,7 +101,7 @@ def replace_members(release):
     release.settle()
     assert uids.isdisjoint(release.uids())
     lost = release.pods()[2].volumes["data"]
-    release.follow("Replace a member", 1)
+    release.follow("Replace a member", "delete pvc")
     assert release.pods()[2].volumes["data"] != lost
 
 
@@ -120,7 +120,7 @@ def test_the_procedures_work_in_sequence(release):
     release.install(f"--set {tls},backup.intervalSeconds=2,backup.kept={KEPT}")
     release.create("saved")
     with uninterrupted(release.node):
-        release.follow("Undo a mistake", 0)
+        release.follow("Undo a mistake", "historyHours")
         assert "quorate.historyHours=24" in str(release.pods()[0].main["env"])
         back_up(release)
     restore(release, is_uploaded=False)
@@ -159,7 +159,7 @@ def test_undo_restores_more_than_fits_in_the_pod_twice(release):
     memory = "resources.requests.memory=384Mi,resources.limits.memory=384Mi"
     # The default capacity is less than half of the memory limit.
     release.install(f"--set replicas=1,{memory},config.quorate.capacityBytes={240 << 20}")
-    release.follow("Undo a mistake", 0)
+    release.follow("Undo a mistake", "historyHours")
     with release.client() as client:
         for number in range(count):
             client.create(f"/app/{number}", value(number), makepath=True)
