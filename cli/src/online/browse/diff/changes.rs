@@ -1,17 +1,12 @@
 //! What differs between two znodes, as people and programs want to see it.
 
 use std::fmt::Write;
-use std::time::Duration;
-
-use similar::TextDiff;
 
 use super::super::words;
 use super::side::Item;
+use super::unified;
 use crate::online::verb::*;
 use crate::shared::lines::readable;
-
-/// Longer texts are compared roughly.
-const PATIENCE: Duration = Duration::from_secs(2);
 
 /// See the module.
 pub(super) enum Change {
@@ -168,13 +163,6 @@ fn data_details(old: &Item, new: &Item) -> String {
             sizes[0], sizes[1]
         );
     };
-    let diff = TextDiff::configure()
-        .timeout(PATIENCE)
-        .diff_lines(before, after);
-    let mut diff = diff.unified_diff();
-    // Few data end with a newline: it is worth a word only where that is the difference.
-    let ends = [before, after].map(|text| text.is_empty() || text.ends_with('\n'));
-    diff.header(&old.path, &new.path)
-        .missing_newline_hint(ends[0] != ends[1]);
-    diff.to_string()
+    let hunks = unified::hunks(before, after);
+    format!("--- {}\n+++ {}\n{hunks}", old.path, new.path)
 }

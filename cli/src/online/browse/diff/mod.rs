@@ -2,6 +2,7 @@
 
 mod changes;
 mod side;
+mod unified;
 
 use std::cmp::Ordering;
 
