@@ -238,7 +238,7 @@ pub mod internal {
     pub use crate::job::call::{JobCall, LONG_LEASE_FROM, Step, Turn};
 }
 
-/// Compiles the code examples in these pages as doctests.
+/// Compiles the code examples in these pages as doctests. `quorate-tests` has the page that needs OpenTelemetry.
 #[cfg(doctest)]
 mod pages {
     #[doc = include_str!("../../docs/client.md")]
@@ -257,7 +257,4 @@ mod pages {
     mod recipes_readme {}
     #[doc = include_str!("../../server/testing/README.md")]
     mod testing_readme {}
-    #[cfg(feature = "metrics")]
-    #[doc = include_str!("../../docs/recipes/observability.md")]
-    mod observability {}
 }

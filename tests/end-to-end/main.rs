@@ -13,5 +13,6 @@ mod limits;
 mod memory;
 mod metrics;
 mod single_server;
+mod traces;
 #[path = "../upgrade/mod.rs"]
 mod upgrade;

@@ -8,7 +8,6 @@ mod login;
 mod outcomes;
 mod peer;
 mod repeats;
-mod traces;
 
 use std::time::Duration;
 

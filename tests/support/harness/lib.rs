@@ -31,6 +31,11 @@ pub mod this_test;
 pub mod transcript;
 pub mod tree;
 
+/// Compiles this page's code examples as doctests. It is here so that `cargo test` does not build OpenTelemetry.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/recipes/observability.md")]
+mod observability {}
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Also after another thread has failed with it: what is started has to be ended all the same.

@@ -1,14 +1,40 @@
-//! Requests as spans, for OpenTelemetry.
+//! The client's requests as spans, for OpenTelemetry. These tests are here so that `cargo test` does not build it.
+
+#[expect(dead_code, reason = "the client's own tests use the rest")]
+#[path = "../../client/tests/faults/peer.rs"]
+mod peer;
+
+use std::time::Duration;
 
 use opentelemetry::trace::{SpanKind, Status, TracerProvider as _};
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider};
+use quorate_client::Client;
 use quorate_protocol::ErrorCode;
+use tokio::net::TcpListener;
 use tracing::subscriber::DefaultGuard;
 use tracing_subscriber::layer::SubscriberExt as _;
 
-use crate::hostile::Fake;
-use crate::peer::{Peer, reply};
-use crate::within;
+use self::peer::{Peer, TIMEOUT, reply};
+
+async fn within<T>(future: impl IntoFuture<Output = T>) -> T {
+    let done = tokio::time::timeout(Duration::from_secs(60), future.into_future()).await;
+    done.expect("the client hangs")
+}
+
+/// Returns a client of a server that runs `script` on each connection.
+async fn client_of<F: Future<Output = Option<()>> + Send + 'static>(
+    script: impl Fn(Peer) -> F + Send + 'static,
+) -> Client {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(script(Peer::over(stream)));
+        }
+    });
+    let builder = Client::builder(&address).session_timeout(TIMEOUT);
+    builder.connect().await.expect("a session")
+}
 
 /// What this thread does is kept, until the guard is dropped.
 fn exported() -> (InMemorySpanExporter, DefaultGuard) {
@@ -27,11 +53,11 @@ fn exported() -> (InMemorySpanExporter, DefaultGuard) {
 #[tokio::test]
 async fn a_request_is_a_span_that_says_what_became_of_it() {
     let (exporter, _default) = exported();
-    let fake = Fake::start(async |_, mut peer: Peer| {
+    let client = client_of(async |mut peer: Peer| {
         peer.greet().await?;
         peer.serve_well().await
-    });
-    let client = fake.client().await;
+    })
+    .await;
     within(client.set("/a", b"")).await.expect("it is applied");
     within(client.clone().close()).await;
     within(client.get("/b")).await.expect_err("it is closed");
@@ -60,15 +86,15 @@ async fn a_refusal_is_an_error_unless_it_answers_what_programs_ask_on_purpose() 
         (ErrorCode::NoAuth, "NoAuth", true),
     ];
     let (exporter, _default) = exported();
-    let fake = Fake::start(async |_, mut peer: Peer| {
+    let client = client_of(async |mut peer: Peer| {
         peer.greet().await?;
         for (code, ..) in REFUSALS {
             let asked = peer.asked().await?;
             peer.write(&reply(asked.xid, code.code(), b"")).await?;
         }
         peer.serve_well().await
-    });
-    let client = fake.client().await;
+    })
+    .await;
     for _ in REFUSALS {
         within(client.set("/a", b"")).await.expect_err("a refusal");
     }
