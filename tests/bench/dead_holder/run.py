@@ -32,6 +32,9 @@ from pathlib import Path
 
 from kazoo.client import KazooClient
 
+sys.path.append(str(Path(__file__).resolve().parents[3]))
+from tests.support import product
+
 HERE = Path(__file__).resolve().parent
 JARS_DIRECTORY = Path("/usr/share/java")
 JARS = "zookeeper zookeeper-jute curator-client curator-framework curator-recipes guava slf4j-api slf4j-nop"
@@ -121,36 +124,23 @@ def start_setups(options: argparse.Namespace, directory: Path, cleanup: contextl
     subprocess.run(["cc", "-std=gnu23", "-O2", "-o", stamp, HERE / "stamp.c"], check=True)
     subprocess.run(["javac", "-nowarn", "-cp", jars, "-d", directory, HERE / "Candidate.java"], check=True)
 
-    def serve(name: str, port: int, *command: str) -> None:
-        process = spawn(cleanup, list(command), directory / f"{name}.log")
+    def wait_for(name: str, port: int, process: subprocess.Popen[str]) -> None:
         until(lambda: process.poll() is not None or is_listening(port), f"{name} to listen")
         if process.returncode is not None:
             raise RuntimeError(f"{name} exited with {process.returncode}: see {directory / name}.log")
 
-    serve(
-        "quorate",
-        quorate_port,
-        *[binary, "serve", f"--data-dir={directory}/quorate", f"--tick-ms={options.tick_ms}"],
-        *[f"--client-port={quorate_port}", f"--admin-port={admin_port}", f"--etcd-port={quorate_etcd_port}"],
-    )
-    (directory / "zoo.cfg").write_text(
-        f"tickTime={options.tick_ms}\ndataDir={directory}/zookeeper\n"
-        f"clientPort={zookeeper_port}\nclientPortAddress=127.0.0.1\n"
-    )
-    serve(
-        "zookeeper",
-        zookeeper_port,
-        *["java", "-Dzookeeper.admin.enableServer=false", "-cp", server_jars],
-        *["org.apache.zookeeper.server.ZooKeeperServerMain", str(directory / "zoo.cfg")],
-    )
+    words = [binary, "serve", f"--data-dir={directory}/quorate", f"--tick-ms={options.tick_ms}"]
+    words += [f"--client-port={quorate_port}", f"--admin-port={admin_port}", f"--etcd-port={quorate_etcd_port}"]
+    wait_for("quorate", quorate_port, product.spawn(cleanup, words, directory / "quorate.log"))
+    settings = [f"tickTime={options.tick_ms}", f"clientPort={zookeeper_port}", "clientPortAddress=127.0.0.1"]
+    words = ["java", "-Dzookeeper.admin.enableServer=false", "-cp", server_jars]
+    words += ["org.apache.zookeeper.server.ZooKeeperServerMain"]
+    wait_for("zookeeper", zookeeper_port, product.serve(cleanup, directory / "zookeeper", settings, program=words))
     peer = f"http://127.0.0.1:{peer_port}"
-    serve(
-        "etcd",
-        etcd_port,
-        *[options.etcd, f"--data-dir={directory}/etcd", f"--initial-cluster=default={peer}"],
-        *[f"--listen-client-urls=http://{etcd}", f"--advertise-client-urls=http://{etcd}"],
-        *[f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"],
-    )
+    words = [options.etcd, f"--data-dir={directory}/etcd", f"--initial-cluster=default={peer}"]
+    words += [f"--listen-client-urls=http://{etcd}", f"--advertise-client-urls=http://{etcd}"]
+    words += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+    wait_for("etcd", etcd_port, product.spawn(cleanup, words, directory / "etcd.log"))
 
     def znode_counter(server: str) -> Callable[[str], int]:
         client = KazooClient(server, timeout=30)

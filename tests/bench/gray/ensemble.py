@@ -3,15 +3,20 @@
 import itertools
 import os
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
 import clients
 from clients import ETCD_PORT, FAILURES, ZOOKEEPER_PORT, EtcdClient, SessionExpired, ZooKeeperClient
 from wires import Way, Wires, address
+
+sys.path.append(str(Path(__file__).resolve().parents[3]))
+from tests.support.product import serve, spawn
 
 PEER_PORT, ELECTION_PORT = 2888, 3888
 START_S = 120
@@ -47,7 +52,8 @@ class Ensemble:
         self.observers: list[int] = []
         # Further lines of zoo.cfg.
         self.settings: list[str] = []
-        self.servers: dict[int, subprocess.Popen[bytes]] = {}
+        self.servers: dict[int, subprocess.Popen[str]] = {}
+        self._cleanup = ExitStack()
         self._helpers: list[subprocess.Popen[bytes]] = []
         self._has_tls = False
         self.is_closed = False
@@ -77,8 +83,8 @@ class Ensemble:
             flags += [f"--peer-{flag}-file={self._directory}/{name}.pem" for flag, name in files.items()]
         return [self.programs.etcd_tools / "etcd", *flags]
 
-    def _zookeeper_command(self, server: int, data: Path) -> list[str | Path]:
-        lines = [f"dataDir={data}", f"clientPort={ZOOKEEPER_PORT}", "tickTime=2000", "initLimit=10", "syncLimit=5"]
+    def _zookeeper_settings(self) -> list[str]:
+        lines = [f"clientPort={ZOOKEEPER_PORT}", "tickTime=2000", "initLimit=10", "syncLimit=5"]
         lines += ["maxClientCnxns=0", "admin.enableServer=false", *self.settings]
         for it in self.ids:
             role = "observer" if it in self.observers else "participant"
@@ -89,23 +95,23 @@ class Ensemble:
             lines.append("sslQuorum=true")
         if self.system == "quorate":
             lines.append(f"etcdPort={ETCD_PORT}")
-        (data / "myid").write_text(f"{server}\n")
-        file = data.with_suffix(".cfg")
-        file.write_text("\n".join(lines))
+        return lines
+
+    def _zookeeper_program(self) -> list[str]:
         if self.system == "quorate":
-            return [self.programs.quorate, "serve", file]
+            return [str(self.programs.quorate), "serve"]
         java = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"]
-        return [*java, self.programs.zookeeper_classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", file]
+        return [*java, self.programs.zookeeper_classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain"]
 
     def start(self, server: int) -> None:
-        data = self._directory / f"s{server}"
+        data, host = self._directory / f"s{server}", self.wires.on(server)
         data.mkdir(mode=0o700, exist_ok=True)
-        command = (self._etcd_command if self.system == "etcd" else self._zookeeper_command)(server, data)
-        with data.with_suffix(".log").open("ab") as log:
-            environment = {"PATH": os.environ["PATH"]}
-            self.servers[server] = subprocess.Popen(
-                [*self.wires.on(server), *command], env=environment, stdout=log, stderr=log
-            )
+        if self.system == "etcd":
+            process = spawn(self._cleanup, [*host, *self._etcd_command(server, data)], data.with_suffix(".log"))
+        else:
+            program = [*host, *self._zookeeper_program()]
+            process = serve(self._cleanup, data, self._zookeeper_settings(), server, program)
+        self.servers[server] = process
 
     def begin(self) -> tuple[int, int, int]:
         """Starts the servers. Returns the leader and two followers."""
@@ -149,9 +155,10 @@ class Ensemble:
 
     def close(self) -> None:
         self.is_closed = True
-        for process in [*self._helpers, *self.servers.values()]:
+        for process in self._helpers:
             process.kill()
             process.wait()
+        self._cleanup.close()
         self.wires.close()
 
 

@@ -36,7 +36,7 @@ ROOT = Path(__file__).resolve().parents[3]
 sys.path += [str(ROOT), str(ROOT / "sdk/conformance"), str(ROOT / "sdk/python/src")]
 import holders as drivers  # noqa: E402
 
-from tests.support.product import use_known_environment  # noqa: E402
+from tests.support.product import free_port, spawn, use_known_environment  # noqa: E402
 
 # By default, a server accepts 60 connections from one address.
 TOGETHER = 25
@@ -74,11 +74,6 @@ class Tool(NamedTuple):
 def driver(language: str, options: list[str], server: str, path: str, witness: str) -> list[str]:
     # A timeout of 0 and `measure` leave the client and the JVM at their defaults.
     return drivers.command(language, server, path, "trial", 0, witness, 1, ["measure", *options])
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
 
 
 def forward(port, target):
@@ -212,10 +207,9 @@ def main():
     work = ["sh", "-c", IGNORE_STOP * options.ignore_stop + WORK]
     use_known_environment()
 
-    with tempfile.TemporaryDirectory() as folder, open(f"{folder}/log", "w") as log:
-        port, servers = free_port(), []
-        serve = [quorate, "serve", "--data-dir", f"{folder}/quorate", "--client-port", str(port)]
-        servers.append(subprocess.Popen(serve, stdout=log, stderr=log))
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as cleanup:
+        port, log = free_port(), Path(folder, "log")
+        spawn(cleanup, [quorate, "serve", "--data-dir", f"{folder}/quorate", "--client-port", port], log)
         observer = KazooClient(f"127.0.0.1:{port}")
         on_quorate = partial(Tool, port, znodes=lambda path: len(observer.get_children(path)))
         commands = {
@@ -231,34 +225,17 @@ def main():
         if options.etcd:
             clients, peers = free_port(), free_port()
             client, peer = f"http://127.0.0.1:{clients}", f"http://127.0.0.1:{peers}"
-            servers.append(
-                subprocess.Popen(
-                    [
-                        f"{options.etcd}/etcd",
-                        "--data-dir",
-                        f"{folder}/etcd",
-                        "--listen-client-urls",
-                        client,
-                        "--advertise-client-urls",
-                        client,
-                        "--listen-peer-urls",
-                        peer,
-                        "--initial-advertise-peer-urls",
-                        peer,
-                        "--initial-cluster",
-                        f"default={peer}",
-                    ],
-                    stdout=log,
-                    stderr=log,
-                )
-            )
+            flags = [f"--data-dir={folder}/etcd", f"--initial-cluster=default={peer}"]
+            flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
+            flags += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
+            spawn(cleanup, [f"{options.etcd}/etcd", *flags], log)
             etcdctl = [f"{options.etcd}/etcdctl", "lock", "--endpoints"]
             tools["etcdctl lock"] = Tool(
                 clients, lambda server, path, held: [*etcdctl, server, "--", path, *work, held], None
             )
         print(f"{'':14}{''.join(f'{it:>12}' for it in faults)}   of {options.trials} each with two at once")
         try:
-            wait_until(lambda: is_serving(port), "the server should have started", log.name)
+            wait_until(lambda: is_serving(port), "the server should have started", log)
             observer.start()
             for name, tool in tools.items():
                 wait_for_port(tool.port)
@@ -272,9 +249,6 @@ def main():
                 print(line, flush=True)
         finally:
             observer.stop()
-            for server in servers:
-                server.kill()
-                server.wait()
 
 
 if len(sys.argv) == 4 and sys.argv[1] == "--forward":

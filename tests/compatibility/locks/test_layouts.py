@@ -25,7 +25,7 @@ from kazoo.exceptions import NoNodeError
 from run import PARSER
 
 from tests.support.fixtures import suite_options
-from tests.support.product import QUORATE, USER_ENVIRONMENT, spawn
+from tests.support.product import QUORATE, USER_ENVIRONMENT, serve, spawn
 
 HERE = Path(__file__).resolve().parent
 JARS = "zookeeper zookeeper-jute curator-client curator-framework curator-recipes guava slf4j-api slf4j-nop"
@@ -85,9 +85,10 @@ class Scene:
         self.sessions: dict[str, int] = {}
         self.paths: set[str] = set()
         self.brokers: dict[int, subprocess.Popen[str]] = {}
-        ports = [f"--client-port={port}", f"--admin-port={port + 1}", f"--etcd-port={port + 2}"]
-        options = [f"--data-dir={self.data}", f"--session-timeout-max-ms={SESSION_MS}", "--four-letter-words=srvr,cons"]
-        server = self.spawn("server", [QUORATE, "serve", *ports, *options])
+        settings = [f"clientPort={port}", f"admin.serverPort={port + 1}", f"etcdPort={port + 2}"]
+        settings += ["clientPortAddress=127.0.0.1", "admin.serverAddress=127.0.0.1"]
+        settings += [f"maxSessionTimeout={SESSION_MS}", "4lw.commands.whitelist=srvr,cons"]
+        server = serve(cleanup, Path(self.data), settings)
         jars = ":".join(f"/usr/share/java/{jar}.jar" for jar in JARS.split())
         subprocess.run(["javac", "-nowarn", "-cp", jars, "-d", directory, HERE / "Contenders.java"], check=True)
         self.commands = {
