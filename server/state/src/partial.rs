@@ -103,7 +103,7 @@ impl PartialState {
     ///
     /// As [`State::load`], or [`io::ErrorKind::OutOfMemory`] as soon as the result would exceed about `bytes_max`.
     pub fn load(
-        reader: &mut impl Read,
+        reader: &mut dyn Read,
         scope: &Scope,
         bytes_max: u64,
     ) -> Result<Self, SnapshotError> {

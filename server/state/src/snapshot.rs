@@ -43,6 +43,13 @@ const FIRST_ACL: u32 = 0;
 /// Snapshots are written and read in pieces of this size.
 const BUFFER: usize = 128 * 1024;
 
+/// The only reader of snapshot records. Every further type would compile all of their serde code again, in the caller's
+/// crate. The buffer keeps dynamic calls rare.
+pub(crate) type RecordReader<'a> = rmp_serde::Deserializer<ReadReader<BufReader<&'a mut dyn Read>>>;
+
+/// The only writer of snapshot records, for the same reason as [`RecordReader`].
+pub(crate) type RecordWriter<'a> = BufWriter<&'a mut dyn Write>;
+
 /// An immutable view of a state.
 #[derive(Clone, Debug)]
 pub struct StateView {
@@ -206,8 +213,8 @@ impl StateView {
     /// # Errors
     ///
     /// [`SnapshotError::Io`] if `out` does, wrapped in [`SnapshotError::Encode`] at times.
-    pub fn write(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
-        let mut out = BufWriter::with_capacity(BUFFER, out);
+    pub fn write(&self, out: &mut dyn Write) -> Result<(), SnapshotError> {
+        let mut out = RecordWriter::with_capacity(BUFFER, out);
         let has_inherited = self.acls().any(|(id, _)| self.nodes.acls.has_inherited(id));
         out.write_all(&[match self.kv {
             _ if has_inherited => VERSION_INHERITED,
@@ -248,7 +255,7 @@ impl StateView {
         Ok(())
     }
 
-    fn write_znodes(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
+    fn write_znodes(&self, out: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
         let mut numbers: HashMap<u32, u32, Plain> = HashMap::default();
         for (depth, id) in self.nodes.subtree(NodeId::ROOT) {
             let znode = self.nodes.znode(id);
@@ -278,18 +285,18 @@ impl State {
     /// # Errors
     ///
     /// [`SnapshotError`]: the bytes are damaged, incomplete, or from a newer version.
-    pub fn load(reader: &mut impl Read) -> Result<Self, SnapshotError> {
+    pub fn load(reader: &mut dyn Read) -> Result<Self, SnapshotError> {
         Self::load_filtered(reader, &mut Filter::None, Allowance(u64::MAX))
     }
 
     pub(crate) fn load_filtered(
-        reader: &mut impl Read,
+        reader: &mut dyn Read,
         filter: &mut Filter,
         mut allowance: Allowance,
     ) -> Result<Self, SnapshotError> {
         let mut reader = BufReader::with_capacity(BUFFER, reader);
         let version = read_version(&mut reader)?;
-        let mut records = rmp_serde::Deserializer::new(reader);
+        let mut records = RecordReader::new(reader);
         let header = Header::deserialize(&mut records)?;
         let mut sessions = Sessions::new();
         for _ in 0..header.sessions {
@@ -357,13 +364,14 @@ impl State {
 /// # Errors
 ///
 /// [`SnapshotError`]: the bytes do not begin like a snapshot of this version.
-pub fn last_zxid_of_snapshot(reader: &mut impl Read) -> Result<Zxid, SnapshotError> {
+pub fn last_zxid_of_snapshot(reader: &mut dyn Read) -> Result<Zxid, SnapshotError> {
     read_version(reader)?;
-    let mut records = rmp_serde::Deserializer::new(reader);
+    // An empty buffer does not read ahead, so damage after the header does not matter.
+    let mut records = RecordReader::new(BufReader::with_capacity(0, reader));
     Ok(Header::deserialize(&mut records)?.last_zxid)
 }
 
-fn read_version(reader: &mut impl Read) -> Result<u8, SnapshotError> {
+fn read_version(reader: &mut dyn Read) -> Result<u8, SnapshotError> {
     let mut version = [0];
     reader.read_exact(&mut version)?;
     match version {
@@ -381,9 +389,9 @@ struct Loader {
 }
 
 impl Loader {
-    fn load<R: Read>(
+    fn load(
         mut self,
-        records: &mut rmp_serde::Deserializer<ReadReader<R>>,
+        records: &mut RecordReader<'_>,
         count: u64,
         sessions: &Sessions,
         (subtree, allowance): (Option<&Subtree>, &mut Allowance),

@@ -338,10 +338,8 @@ impl Store {
 
     /// What is wrong with it, if anything: all that is kept in step is made anew from its versions and leases.
     pub(crate) fn flaw(&self) -> Option<String> {
-        let mut stored = Vec::new();
-        let written = self.view().write(&mut stored);
         let sums = |store: &Self| (store.digest(), store.footprint(), store.key_count());
-        match written.and_then(|()| Self::load(&mut rmp_serde::Deserializer::new(&stored[..]))) {
+        match self.reloaded() {
             Err(error) => Some(error.to_string()),
             Ok(anew) if sums(&anew) != sums(self) => {
                 Some("the store's totals do not match its keys".to_owned())

@@ -1,12 +1,11 @@
 //! The store as bytes: a header with all that is small, then the versions in the order in which they were made.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
+use std::io::{BufReader, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_protocol::Zxid;
-use rmp_serde::decode::ReadReader;
 use serde::{Deserialize, Serialize};
 
 use super::partial::Prefix;
@@ -14,7 +13,7 @@ use super::versions::{BeforeCompaction, Counters, Version};
 use super::{Auth, Error, History, Keys, Lease, Pair, Settings, Store, sizes};
 use crate::pages::Pages;
 use crate::partial::Allowance;
-use crate::snapshot::SnapshotError;
+use crate::snapshot::{RecordReader, RecordWriter, SnapshotError};
 
 /// An immutable view of a store.
 #[derive(Clone, Debug)]
@@ -50,14 +49,20 @@ impl Store {
         }
     }
 
-    pub(crate) fn load<R: Read>(
-        records: &mut rmp_serde::Deserializer<ReadReader<R>>,
-    ) -> Result<Self, SnapshotError> {
-        Self::load_filtered(records, None, &mut Allowance(u64::MAX))
+    /// Returns a copy of the store that was written to a snapshot and loaded again.
+    pub(super) fn reloaded(&self) -> Result<Self, SnapshotError> {
+        let mut stored = Vec::new();
+        let mut out = RecordWriter::new(&mut stored);
+        self.view().write(&mut out)?;
+        out.flush()?;
+        drop(out);
+        let mut stored = stored.as_slice();
+        let mut records = RecordReader::new(BufReader::new(&mut stored));
+        Self::load_filtered(&mut records, None, &mut Allowance(u64::MAX))
     }
 
-    pub(crate) fn load_filtered<R: Read>(
-        records: &mut rmp_serde::Deserializer<ReadReader<R>>,
+    pub(crate) fn load_filtered(
+        records: &mut RecordReader<'_>,
         mut prefix: Option<&mut Prefix>,
         allowance: &mut Allowance,
     ) -> Result<Self, SnapshotError> {
@@ -149,7 +154,7 @@ impl View {
         History::new(&self.slots, self.compacted())
     }
 
-    pub(crate) fn write(&self, out: &mut impl Write) -> Result<(), SnapshotError> {
+    pub(crate) fn write(&self, out: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
         let mut versions = Vec::with_capacity(self.slots.iter().flatten().count());
         versions.extend(self.slots.iter().flatten());
         versions.sort_unstable_by_key(|version| (version.mod_revision, version.position));
