@@ -2,6 +2,8 @@
 //!
 //! Each starts a server of its own, and ends with an error if what it shows does not hold. They are built
 //! by `cargo test`, beside the tests.
+//!
+//! This binary does not link the server. It is separate from `faults`, because `cargo test --test faults` builds no example.
 #![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::io::Read;

@@ -4,6 +4,7 @@ mod advances;
 mod command_codec;
 mod defragmentation;
 mod extensions;
+mod golden;
 mod partial;
 mod quotas;
 mod snapshots;

@@ -3,6 +3,7 @@
 mod connections;
 mod conversation;
 mod ensembles;
+mod leaks;
 mod servers;
 
 use quorate_testing::{Ensemble, Server, TestServer};

@@ -14,8 +14,8 @@ use quorate_state::{
     SessionEvent, State,
 };
 
-use crate::parse::{self, Words};
-use crate::print;
+use super::parse::{self, Words};
+use super::print;
 
 pub(crate) struct Runner {
     state: State,

@@ -1,9 +1,10 @@
-//! Nothing is left of an ensemble that is dropped. Alone in its process, to be able to count.
+//! Nothing is left of an ensemble that is dropped.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::process::Command;
 
 use quorate_testing::Ensemble;
 
@@ -31,8 +32,20 @@ fn folders() -> BTreeSet<PathBuf> {
         .collect()
 }
 
+/// The counts are those of a whole process, so the test runs again in one of its own.
 #[test]
 fn nothing_is_left_of_an_ensemble_that_is_dropped() {
+    const IS_ISOLATED: &str = "QUORATE_TEST_IS_ISOLATED";
+    if std::env::var_os(IS_ISOLATED).is_none() {
+        let output = Command::new(std::env::current_exe().expect("a path"))
+            .arg("leaks::nothing_is_left_of_an_ensemble_that_is_dropped")
+            .env(IS_ISOLATED, "1")
+            .output()
+            .expect("the test starts");
+        let text = String::from_utf8_lossy(&output.stdout);
+        let has_passed = output.status.success() && text.contains(" 1 passed");
+        return assert!(has_passed, "{output:?}");
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

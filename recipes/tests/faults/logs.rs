@@ -1,11 +1,8 @@
 //! The log at INFO tells the whole story of each lease, and whose it was.
-//!
-//! In a process of its own: which lines are wanted is known to all threads together, and may be missed while
-//! others begin.
-#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,6 +91,19 @@ impl Log {
 // On one thread, which is the one that the log is of.
 #[tokio::test]
 async fn what_is_held_has_its_story_in_the_log() {
+    // tracing caches for all threads whether a line is wanted, and concurrent tests can make it cache a no. So the test
+    // runs again in a process of its own.
+    const IS_ISOLATED: &str = "QUORATE_TEST_IS_ISOLATED";
+    if std::env::var_os(IS_ISOLATED).is_none() {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .arg("logs::what_is_held_has_its_story_in_the_log")
+            .env(IS_ISOLATED, "1")
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        let has_passed = output.status.success() && text.contains(" 1 passed");
+        return assert!(has_passed, "{output:?}");
+    }
     let log = Log::default();
     let _log = tracing::subscriber::set_default(log.clone());
     let server = TestServer::start().await.unwrap();
