@@ -536,7 +536,7 @@ pub(super) const TABLES: &[&[Key]] = &[
             "With `true`, every read waits until a quorum confirms that the server is up to date."),
         key("quorate.extendedWrites", Switch, "true",
             "`false` on any server disables [extended writes](extensions.md#extended-writes) for the whole \
-             ensemble. That server also writes a snapshot when it shuts down."),
+             ensemble."),
         key("extendedTypesEnabled", Switch, "true", "`false` disables TTL znodes."),
         key("znode.container.checkIntervalMs", Number(1, I32_MAX), "60000",
             "Milliseconds between checks for empty containers and expired TTL znodes."),

@@ -10,7 +10,7 @@ use quorate_state::{Command, CommandDecoder};
 use tokio::time::Instant;
 
 use super::Consensus;
-use crate::health::{digests, features, members, reports};
+use crate::health::{digests, members, reports};
 use crate::membership::plan::ReconfigRequest;
 use crate::membership::rules::voting::may_vote_early;
 use crate::peers::wire::{
@@ -289,8 +289,6 @@ impl Service for Consensus {
             }
             PeerRequest::HandOver { to } => self.leadership.serve_hand_over(to).await,
             PeerRequest::Members => members::respond(&self.health),
-            PeerRequest::KnowsKv => PeerResponse::Done,
-            PeerRequest::KnowExtendedWrites => features::legacy::know_extended_writes(&self.health),
             PeerRequest::Report { sessions, path } => {
                 self.replica.pause().over().await;
                 PeerResponse::Report(

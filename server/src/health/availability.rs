@@ -80,7 +80,7 @@ impl Health {
 
     async fn ask(&self, server: u64) -> (u64, Result<ServerStatus, PeerError>) {
         let status = ask_status(&self.peers, server, self.membership.status_request()).await;
-        // A release before 0.5 answers status requests, but takes no part in this server's quorum. The link's last error may date
+        // A release before 0.6 answers status requests, but takes no part in this server's quorum. The link's last error may date
         // from before that server started.
         if status.is_ok()
             && self.peers.unreachable_since(server).is_some()

@@ -146,17 +146,10 @@ impl Health {
             matches!(self.raft.leadership(), Leadership::Other { leader, .. } if leader == server);
         self.membership.capacities.send_if_modified(|table| {
             let before = table.clone();
-            table.on_status(server, vitals.capacity.as_ref(), vitals.is_settled, leads);
+            table.on_status(server, &vitals.capacity, vitals.is_settled, leads);
             let has_changed = *table != before;
-            let bytes_max = vitals.memory.map_or(u64::MAX, |memory| {
-                // Release 0.5 counts the same data as smaller, so only its headroom is comparable.
-                let size = match vitals.capacity {
-                    Some(_) => memory.data_size.unsigned_abs(),
-                    None => self.replica.stored_bytes(),
-                };
-                size.saturating_add_signed(memory.data_max.saturating_sub(memory.data_size))
-            });
-            table.on_measurement(server, bytes_max);
+            let bytes_max = vitals.memory.map(|it| it.data_max.max(0).unsigned_abs());
+            table.on_measurement(server, bytes_max.unwrap_or(u64::MAX));
             has_changed
         });
         self.board.on_report(server, vitals, Instant::now());
@@ -178,7 +171,7 @@ impl Health {
             is_draining: self.candidacy.is_draining(),
             abstains: !self.candidacy.stands(),
             memory: *self.memory.lock(),
-            capacity: Some(self.membership.capacities.borrow().report.clone()),
+            capacity: self.membership.capacities.borrow().report.clone(),
             time_ms: Some(self.clock.wall_ms()),
             ..Vitals::default()
         };

@@ -55,10 +55,6 @@ messages! {
     Usage(NoFields) = "usage",
     /// The receiver's history of lock holders.
     LockHistory(HistoryQuery) = "lock_history",
-    /// Whether the receiver can apply version 4 of the command format. Only release 0.5 sends it.
-    ExtendedKvRequests(NoFields) = "extended-kv-requests",
-    /// Whether the receiver can apply version 5 of the command format. Only release 0.5 sends it.
-    Advances(NoFields) = "advances",
 }
 
 /// An empty body. It is encoded as a map, so that a later release can add fields.
@@ -100,7 +96,6 @@ impl Health {
         match Message::decode(&request)? {
             Message::Vitals(vitals) => ExtraResponse::new(&self.answer_vitals(from, vitals)),
             Message::Echo(echo) => ExtraResponse::new(&echo),
-            Message::ExtendedKvRequests(_) | Message::Advances(_) => ExtraResponse::new(&true),
             message => match self.message_handler.get() {
                 Some(handler) => handler(message).await,
                 None => Err(message.unhandled()),
@@ -142,7 +137,7 @@ mod tests {
     fn messages_keep_their_wire_names_and_bodies() {
         let echo = b"\x81\xa7padding\xc4\x02\x01\x02";
         let query = b"\x83\xa4path\xa2/a\xa8since_ms\x07\xa8until_ms\xc0";
-        let pinned: [(Message, &str, &[u8]); 7] = [
+        let pinned: [(Message, &str, &[u8]); 5] = [
             (
                 Message::Echo(rmp_serde::from_slice(echo).unwrap()),
                 "echo",
@@ -156,12 +151,6 @@ mod tests {
                 "lock_history",
                 query,
             ),
-            (
-                Message::ExtendedKvRequests(NoFields {}),
-                "extended-kv-requests",
-                EMPTY_MAP,
-            ),
-            (Message::Advances(NoFields {}), "advances", EMPTY_MAP),
         ];
         for (message, name, body) in pinned {
             assert_eq!(message.name(), name);

@@ -54,7 +54,7 @@ use crate::system::clock::Clock;
 pub struct Health {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) board: Board,
-    /// What this server reports to release 0.5, if it measures its memory.
+    /// How far the data may grow on this server, if it measures its memory. Its peers get this with each status.
     pub(crate) memory: Mutex<Option<vitals::MemoryReport>>,
     features: features::Features,
     /// The peers whose clocks have been reported as wrong.

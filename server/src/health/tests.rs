@@ -564,10 +564,10 @@ fn the_status_of_one_of_five_voters_fits_into_one_packet() {
             data_max: i64::MAX,
             data_size: i64::MAX,
         }),
-        capacity: Some(crate::membership::capacity::Report {
+        capacity: crate::membership::capacity::Report {
             members: (1..=5).map(|server| (server, capacity)).collect(),
             ..Default::default()
-        }),
+        },
         time_ms: Some(i64::MAX),
         versions: Some(super::features::Versions::own(true)),
         member_versions: (2..=5).map(|server| (server, record)).collect(),

@@ -47,8 +47,7 @@ pub(crate) struct Vitals {
     pub(crate) abstains: bool,
     pub(crate) links: BTreeMap<u64, Link>,
     pub(crate) memory: Option<MemoryReport>,
-    /// `None` from release 0.5.
-    pub(crate) capacity: Option<capacity::Report>,
+    pub(crate) capacity: capacity::Report,
     /// Its wall clock.
     pub(crate) time_ms: Option<i64>,
     /// The command format versions that it supports, and what it knows of the other members' versions.
@@ -78,7 +77,7 @@ impl Default for Vitals {
             abstains: false,
             links: BTreeMap::new(),
             memory: None,
-            capacity: None,
+            capacity: capacity::Report::default(),
             time_ms: None,
             versions: None,
             member_versions: Records::new(),
@@ -95,11 +94,12 @@ impl Vitals {
     }
 }
 
-/// The size of the data, and how far it may grow on this server. It matters only until the capacity is enforced, as during an
-/// upgrade.
+/// The size of the data, and how far it may grow on this server. It limits the data until the capacity is enforced, as after a
+/// migration or a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemoryReport {
     pub(crate) data_max: i64,
+    /// Release 0.6 cannot decode a report without this field.
     pub(crate) data_size: i64,
 }
 

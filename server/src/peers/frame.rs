@@ -133,7 +133,7 @@ pub enum Kind {
     Voted = 20,
     Transfer = 21,
     Transferred = 22,
-    /// An `Append` that gets no response. Since version 5.
+    /// An `Append` that gets no response.
     Commit = 23,
 
     SnapshotBegin = 32,

@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The oldest and the newest supported protocol version. Release 0.5 was the first with version 4.
-pub(crate) const VERSIONS: (u16, u16) = (4, 5);
+/// The oldest and the newest supported protocol version. Release 0.6 was the first with version 5.
+pub(crate) const VERSIONS: (u16, u16) = (5, 5);
 
 /// Ends every refusal for lack of a common protocol version, in the logs of both servers.
-pub(super) const UPGRADE_PATH: &str = "releases before 0.5 cannot run beside this one: upgrade all servers through \
-     0.5, or stop all servers and start the new release";
+pub(super) const UPGRADE_PATH: &str = "releases before 0.6 cannot run beside this one: upgrade all servers to \
+     0.6 first, or stop all servers and start the new release";
 
 /// The purpose of a connection. Each lane has its own TCP connection, so that none blocks another.
 /// The numbers are part of the wire format and must not change.

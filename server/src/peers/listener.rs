@@ -233,7 +233,7 @@ impl<S: Service> PeerPort<S> {
                 let lane = self.serve_lane(hello, reader, writer, address);
                 self.while_linked(from, lane).await
             }
-            // Release 0.5 sends a probe, with a checksum, only after it has lost a status request. It needs no advice to upgrade.
+            // A probe with a checksum comes from a later release, whose handshake is refused with its real versions.
             Kind::Probe if frame.call == 0 => {
                 let (_cluster, server): (u64, u64) = frame.decode()?;
                 self.check_certificate(&reader, server, address)

@@ -545,7 +545,7 @@ fn old_hello(newest: u8) -> Vec<u8> {
 
 #[track_caller]
 fn assert_names_the_upgrade_path(reason: &str) {
-    for fact in ["server 1 ", "through 0.5", "stop all servers"] {
+    for fact in ["server 1 ", "to 0.6 first", "stop all servers"] {
         assert!(reason.contains(fact), "{reason}");
     }
 }
@@ -571,11 +571,25 @@ async fn every_request_of_an_old_release_is_refused_with_the_upgrade_path() {
 }
 
 #[tokio::test]
-async fn release_0_5_is_welcomed_and_its_probe_gets_no_advice_to_upgrade() {
+async fn release_0_6_is_welcomed_and_release_0_5_is_refused_with_the_upgrade_path() {
     let host = host().await;
-    let response = open_as_old_release(&host.address, Kind::Hello, &old_hello(4)).await;
-    assert_eq!(response.decode::<wire::Welcome>().unwrap().version, 4);
+    let hello = |versions| Hello {
+        versions,
+        lane: Lane::Control,
+        from: TestPolicy::of(1).me.unwrap(),
+        to: 2,
+        term: 0,
+    };
+    let response = say_hello(&host.address, hello((4, 5))).await;
+    assert_eq!(response.decode::<wire::Welcome>().unwrap().version, 5);
 
+    let response = say_hello(&host.address, hello((1, 4))).await;
+    assert_eq!(response.kind, Kind::Refused);
+    let refusal: Refusal = response.decode().unwrap();
+    assert_eq!(refusal.code, RefusalCode::Version);
+    assert_names_the_upgrade_path(&refusal.reason);
+
+    // A refusal of its probe would name the wrong versions.
     let stream = TcpStream::connect(&host.address).await.unwrap();
     let (mut reader, mut writer) = frame::opening(stream.into_split());
     let sent = send_first_frame(&mut writer, Kind::Probe, &(5, 1));

@@ -106,21 +106,11 @@ pub enum Appended {
     Conflict,
     /// There is a newer leader or candidate.
     Outvoted(Ballot),
-    /// A `Conflict`, with the follower's last committed entry and its last entry. Since version 5.
+    /// A `Conflict`, with the follower's last committed entry and its last entry.
     ConflictAt {
         committed: Option<LogPosition>,
         last: Option<LogPosition>,
     },
-}
-
-impl Appended {
-    /// Returns the response in a form that a peer with this protocol version can decode.
-    pub(super) fn for_version(self, version: u16) -> Self {
-        match self {
-            Self::ConflictAt { .. } if version < 5 => Self::Conflict,
-            other => other,
-        }
-    }
 }
 
 /// A follower's statement that it has not voted in a term after `term`.
@@ -193,7 +183,7 @@ pub enum PeerRequest {
     /// commit index.
     #[serde(rename = "Round")]
     ReadIndex { touched: Vec<i64> },
-    /// A `ReadIndex` in which the sender counts toward the quorum. Release 0.5 responds with an error.
+    /// A `ReadIndex` in which the sender counts toward the quorum.
     EndorsedReadIndex {
         touched: Vec<i64>,
         endorsement: Endorsement,
@@ -210,10 +200,6 @@ pub enum PeerRequest {
     HandOver { to: Option<u64> },
     /// Asks the leader for the state of each member.
     Members,
-    /// Asks whether the receiver can apply key-value commands. Only release 0.5 sends it.
-    KnowsKv,
-    /// Asks which servers can apply extended writes and have them enabled. Only release 0.5 sends it.
-    KnowExtendedWrites,
     /// Requests the receiver's status, its details of `sessions`, and the watchers of `path`.
     Report {
         sessions: Vec<i64>,
@@ -312,10 +298,6 @@ pub enum PeerResponse {
     },
     Members {
         members: Vec<MemberState>,
-    },
-    /// Support for extended writes, for the responding server and for the peers that it knows.
-    KnowExtendedWrites {
-        servers: Vec<(u64, bool)>,
     },
     Report(Box<ServerReport>),
     Done,

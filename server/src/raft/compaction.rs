@@ -53,8 +53,6 @@ pub struct CompactionRules {
     pub interval: Option<Duration>,
     /// The number of snapshots to retain. `None` retains all snapshots and the whole log.
     pub kept: Option<usize>,
-    /// Whether to take a snapshot at shutdown, so that an earlier release finds no entry to apply.
-    pub at_stop: bool,
 }
 
 /// Estimates the size of a snapshot of `state`.
@@ -229,12 +227,7 @@ impl Compaction {
     }
 
     async fn take_final(&self, extra: &mut Option<u64>) {
-        if self.rules.at_stop {
-            if let Err(error) = self.compact(extra).await {
-                tracing::error!(%error, "cannot take a final snapshot: an earlier release may be unable to start \
-                     from this data");
-            }
-        } else if self.progress.has_shrunk()
+        if self.progress.has_shrunk()
             && let Err(error) = self.take_extra(extra).await
         {
             tracing::warn!(%error, "cannot take a final snapshot: the next start needs the memory of the deleted data");

@@ -43,7 +43,7 @@ use super::quorum_contact::QuorumContact;
 use super::timings::{READ_INDEX_PATIENCE, READ_INDEX_PAUSE, RESPONSE_TIMEOUT};
 use super::zxids::Zxids;
 use crate::peers::wire::Endorsement;
-use crate::peers::{PeerError, PeerRequest, PeerResponse, Peers};
+use crate::peers::{PeerRequest, PeerResponse, Peers};
 use crate::replica::Replica;
 use crate::replica::outbox::ReplyHandle;
 use crate::storage::log::Log;
@@ -118,8 +118,6 @@ pub(crate) struct ReadIndexes {
     pub(crate) queue: Arc<ReadIndexQueue>,
     peers: Peers,
     log: Arc<Log>,
-    /// The last leader that did not know an endorsed request.
-    older_leader: Arc<Mutex<Option<Leadership>>>,
     /// How often to report active sessions to the leader when no client waits.
     flush: Duration,
     /// How long the last successful request took.
@@ -151,7 +149,6 @@ impl ReadIndexes {
             queue: Arc::default(),
             peers,
             log,
-            older_leader: Arc::default(),
             flush,
             request_time: Arc::default(),
             failing_since: Arc::default(),
@@ -284,9 +281,7 @@ impl ReadIndexes {
         let Leadership::Other { leader, .. } = view.leadership else {
             return None;
         };
-        if !endorsement::is_quorum_with(&view, leader)
-            || *self.older_leader.lock() == Some(view.leadership)
-        {
+        if !endorsement::is_quorum_with(&view, leader) {
             return None;
         }
         Some(Endorsement {
@@ -354,10 +349,6 @@ impl ReadIndexes {
                         })
                     }
                     Ok(_) => None,
-                    Err(PeerError::Failed { .. }) if endorsement.is_some() => {
-                        *self.older_leader.lock() = Some(now);
-                        None
-                    }
                     Err(error) => {
                         tracing::debug!(%error, leader, "a read index was not confirmed");
                         None

@@ -130,7 +130,6 @@ impl Replicated {
                 log_bytes_max: config.snapshot_log_bytes.unwrap_or(u64::MAX),
                 interval: config.snapshot_interval_ms.map(Duration::from_millis),
                 kept: config.snapshots_kept.map(|kept| u32::from(kept) as usize),
-                at_stop: !config.extended_writes,
             },
             heartbeat_ms: config.heartbeat_ms.into(),
             touch_interval: Duration::from_millis(

@@ -89,9 +89,6 @@ async fn answer(server: Arc<Node>, message: Message) -> Result<ExtraResponse, Se
             ExtraResponse::new(&locks::own_history(&server, query).await)
         }
         // `Health` serves these itself.
-        Message::Vitals(_)
-        | Message::Echo(_)
-        | Message::ExtendedKvRequests(_)
-        | Message::Advances(_) => Err(message.unhandled()),
+        Message::Vitals(_) | Message::Echo(_) => Err(message.unhandled()),
     }
 }

@@ -1,4 +1,4 @@
-//! A member that runs a release before 0.5, played by a mock that sends the bytes of release 0.2.0.
+//! A member that runs a release before 0.6, played by a mock that sends the bytes of release 0.2.0.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -15,7 +15,7 @@ const HELLO: u8 = 1;
 const REFUSED: u8 = 3;
 /// The body of a refusal for lack of a common protocol version.
 const VERSION_REFUSAL: &[u8] = b"\x92\x01\xb4update the older one";
-const UPGRADE_PATH: &str = "through 0.5, or stop all servers";
+const UPGRADE_PATH: &str = "to 0.6 first, or stop all servers";
 /// The refusals in each direction, of which only the first may be logged.
 const ATTEMPTS: usize = 10;
 

@@ -91,7 +91,7 @@ fn data_from_before_the_capacity_keeps_growing_until_it_has_fitted_once() {
     let mut scene = Contained::start(&[LIMIT_BYTES / 2], &[UNLIMITED]);
     let count = store_mib(&mut scene.session(1), 55);
     assert!(scene.ensemble.stop(1).unwrap().success());
-    // As release 0.5 leaves the directory.
+    // As after a migration or a restore, the directory has no record of a capacity.
     std::fs::remove_file(scene.ensemble.data_dir(1).join("capacity.json")).ok();
     scene.ensemble.set(UNLIMITED.0, "0");
     scene.ensemble.spawn(1).unwrap();

@@ -1,12 +1,10 @@
-//! The confirmation that release 0.4.0 and earlier ones stored in the etcd store, and the response to a question that release 0.5
-//! asks when it has no current status of a member.
+//! The confirmation that release 0.4.0 and earlier ones stored in the etcd store.
 
 use quorate_state::kv::Note;
 use quorate_state::{State, version};
 
 use super::table::Unconfirmed;
 use crate::health::Health;
-use crate::peers::PeerResponse;
 
 /// Ignores a silent member if an earlier release has noted that all members support `version`. That release keeps no record of
 /// the members that it adds later.
@@ -21,19 +19,5 @@ pub(super) fn overrule(
             health.replica.inspect(note).ok_or(reason)
         }
         _ => Err(reason),
-    }
-}
-
-/// Serves [`KnowExtendedWrites`](crate::peers::PeerRequest::KnowExtendedWrites).
-pub(crate) fn know_extended_writes(health: &Health) -> PeerResponse {
-    let table = health.features.table.lock();
-    let records = table
-        .records
-        .iter()
-        .map(|(server, it)| (*server, it.versions));
-    let all = records.chain([(health.server, table.own)]);
-    let servers = all.map(|(server, it)| (server, it.contains(version::EXTENDED)));
-    PeerResponse::KnowExtendedWrites {
-        servers: servers.collect(),
     }
 }

@@ -6,7 +6,7 @@
 //! member answers within a second.
 
 pub(crate) mod file;
-pub(crate) mod legacy;
+mod legacy;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};

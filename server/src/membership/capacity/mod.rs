@@ -123,8 +123,6 @@ pub(crate) struct Report {
 pub(crate) struct Table {
     own: u64,
     pub(crate) report: Report,
-    /// The members that run release 0.5, which has no capacity.
-    older: BTreeSet<u64>,
     /// The size of the data at which each peer last expected its memory to be full.
     measured: BTreeMap<u64, u64>,
     crowded: BTreeSet<u64>,
@@ -135,7 +133,6 @@ impl Table {
         Self {
             own,
             report: Report::default(),
-            older: BTreeSet::new(),
             measured: BTreeMap::new(),
             crowded: BTreeSet::new(),
         }
@@ -149,7 +146,7 @@ impl Table {
     pub(crate) fn merge(&mut self, report: &Report, overrules: bool) {
         self.report.is_enforced |= report.is_enforced;
         for (server, capacity) in &report.members {
-            if *server != self.own && !self.older.contains(server) {
+            if *server != self.own {
                 let known = self.report.members.entry(*server).or_insert(*capacity);
                 if overrules {
                     *known = *capacity;
@@ -162,17 +159,11 @@ impl Table {
     pub(crate) fn on_status(
         &mut self,
         server: u64,
-        report: Option<&Report>,
+        report: &Report,
         is_settled: bool,
         is_leader: bool,
     ) {
         self.crowded.remove(&server);
-        let Some(report) = report else {
-            self.older.insert(server);
-            self.report.members.remove(&server);
-            return;
-        };
-        self.older.remove(&server);
         self.crowded.extend(report.is_crowded.then_some(server));
         self.merge(report, is_leader && is_settled);
         // A server that has not caught up may turn out to be too small for the data, and must then fail alone.
@@ -191,7 +182,6 @@ impl Table {
         let own = self.own;
         let members = &mut self.report.members;
         members.retain(|server, _| *server == own || peers.contains(server));
-        self.older.retain(|server| peers.contains(server));
         self.measured.retain(|server, _| peers.contains(server));
         self.crowded.retain(|server| peers.contains(server));
     }
@@ -230,7 +220,7 @@ impl Table {
         known.map_or(ASSUMED_BYTES, |it| it.bytes)
     }
 
-    /// Begins or ends the enforcement. `knows_clients` is false while the clients of an earlier run may still return.
+    /// Begins the enforcement if it is due. `knows_clients` is false while the clients of an earlier run may still return.
     pub(crate) fn decide(&mut self, voters: &BTreeSet<u64>, stored: u64, knows_clients: bool) {
         let is_set = |server: &u64| {
             let capacity = self.report.members.get(server);
@@ -242,9 +232,7 @@ impl Table {
             && voters.iter().all(has_room)
             && !self.report.is_crowded
             && self.crowded.is_empty();
-        let begins = !voters.is_empty() && (fits || voters.iter().all(is_set));
-        self.report.is_enforced =
-            (self.report.is_enforced || begins) && self.older.is_disjoint(voters);
+        self.report.is_enforced |= !voters.is_empty() && (fits || voters.iter().all(is_set));
     }
 
     /// Returns why `server` must not become a voter yet, if the data exceeds even its reserve for locks. The data of a full
@@ -257,7 +245,7 @@ impl Table {
     ) -> Option<Objection> {
         let ensemble = self.limit(voters).filter(|_| self.report.is_enforced)?;
         let needed = stored.min(ensemble.capacity.bytes);
-        if voters.contains(&server) || self.older.contains(&server) {
+        if voters.contains(&server) {
             return None;
         }
         let Some(limit) = self.limit_of(server) else {

@@ -24,7 +24,7 @@ fn table(mibs: &[u64]) -> Table {
     let mut table = Table::new(1);
     table.set_own(memory(mibs[0]));
     for (server, mib) in (1..).zip(mibs).skip(1) {
-        table.on_status(server, Some(&report(server, memory(*mib))), true, false);
+        table.on_status(server, &report(server, memory(*mib)), true, false);
     }
     table
 }
@@ -94,19 +94,9 @@ fn enforcement_waits_until_the_watches_of_every_server_fit() {
     let mut peer = report(2, memory(500));
     for is_crowded in [true, false] {
         peer.is_crowded = is_crowded;
-        table.on_status(2, Some(&peer), true, false);
+        table.on_status(2, &peer, true, false);
         assert_eq!(is_enforced_at(&mut table, 0), !is_crowded);
     }
-}
-
-#[test]
-fn a_rollback_of_one_voter_ends_enforcement_until_the_data_fits_again() {
-    let mut table = table(&[100; 3]);
-    assert!(is_enforced_at(&mut table, 0));
-    table.on_status(3, None, true, false);
-    assert!(!is_enforced_at(&mut table, 0));
-    table.on_status(3, Some(&report(3, memory(100))), true, false);
-    assert!(!is_enforced_at(&mut table, 120));
 }
 
 #[test]
@@ -114,7 +104,7 @@ fn the_setting_is_enforced_at_any_size_once_every_voter_has_it() {
     let (mut table, set) = (table(&[100; 3]), (200 * MIB, Source::Setting).into());
     table.set_own(set);
     for (server, expected) in [(2, false), (3, true)] {
-        table.on_status(server, Some(&report(server, set)), true, false);
+        table.on_status(server, &report(server, set), true, false);
         assert_eq!(is_enforced_at(&mut table, 150), expected);
     }
 }
@@ -125,12 +115,12 @@ fn a_new_server_learns_of_a_silent_voter_and_of_the_enforcement() {
     assert!(is_enforced_at(&mut peer, 0));
     let mut new = Table::new(2);
     new.set_own(memory(500));
-    new.on_status(1, Some(&peer.report), true, false);
+    new.on_status(1, &peer.report, true, false);
     assert!(is_enforced_at(&mut new, 90));
     assert_eq!(limit_mib(&new), 100);
-    peer.on_status(3, Some(&report(3, memory(200))), true, false);
+    peer.on_status(3, &report(3, memory(200)), true, false);
     for (is_leader, expected) in [(false, 100), (true, 200)] {
-        new.on_status(1, Some(&peer.report), true, is_leader);
+        new.on_status(1, &peer.report, true, is_leader);
         assert_eq!(limit_mib(&new), expected);
     }
 }
@@ -139,7 +129,7 @@ fn a_new_server_learns_of_a_silent_voter_and_of_the_enforcement() {
 fn a_lowered_capacity_counts_only_once_its_server_has_caught_up() {
     let mut table = table(&[500; 3]);
     for (is_settled, expected) in [(false, 500), (true, 50)] {
-        table.on_status(2, Some(&report(2, memory(50))), is_settled, false);
+        table.on_status(2, &report(2, memory(50)), is_settled, false);
         assert_eq!(limit_mib(&table), expected);
     }
 }

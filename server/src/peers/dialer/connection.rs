@@ -180,8 +180,6 @@ pub(super) struct Connection {
     pub(super) writer: FrameWriter<WriteHalf>,
     /// Whether the address came from an earlier DNS lookup, and so may now belong to any machine.
     pub(super) is_remembered: bool,
-    /// The protocol version that the handshake has determined.
-    pub(super) version: u16,
 }
 
 /// Why a handshake has failed.
@@ -209,8 +207,7 @@ impl Target {
         lane: Lane,
         term: u64,
     ) -> Result<(Connection, PeerIdentity), DialError> {
-        let (mut connection, Welcome { host, version }) = self.say_hello(lane, term).await?;
-        connection.version = version;
+        let (mut connection, Welcome { host, .. }) = self.say_hello(lane, term).await?;
         if let Err(refusal) = self.check_host(host, None).await {
             let server = self.server;
             return Err(DialError {
@@ -344,7 +341,6 @@ pub(super) async fn connect(target: &Target, may_remember: bool) -> Result<Conne
                     reader,
                     writer,
                     is_remembered,
-                    version: VERSIONS.0,
                 });
             }
             Err(error) => {

@@ -494,13 +494,12 @@ impl Loan {
         })
     }
 
-    /// Queues a message that has no response, if the lane is open and has at least this protocol version.
-    pub(super) fn try_queue(&mut self, version: u16, kind: Kind, message: &impl Serialize) -> bool {
+    /// Queues a message that has no response, if the lane is open.
+    pub(super) fn try_queue(&mut self, kind: Kind, message: &impl Serialize) -> bool {
         let queued = self.with(|lanes, slot| {
             let connection = &mut slot.lent()?.connection;
             let is_open = lanes.state.lock().state(self.id) == State::Open;
-            let may_queue = is_open && connection.version >= version;
-            Ok(may_queue && connection.writer.queue(kind, 0, message).is_ok())
+            Ok(is_open && connection.writer.queue(kind, 0, message).is_ok())
         });
         queued.unwrap_or(false)
     }

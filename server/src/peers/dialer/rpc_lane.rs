@@ -108,10 +108,10 @@ impl RpcLane {
     }
 
     /// Queues a request that gets no response, which [`Self::response`] or [`Self::flush`] sends. Returns false if the
-    /// connection is not ready, or leads to release 0.5.
+    /// connection is not ready.
     pub(crate) fn try_queue_commit(&mut self, commit: &Append) -> bool {
         let calls = self.calls();
-        calls.is_ok_and(|calls| calls.loan.try_queue(5, Kind::Commit, commit))
+        calls.is_ok_and(|calls| calls.loan.try_queue(Kind::Commit, commit))
     }
 
     /// Sends the commits that are queued. A failure is left for the next request to handle. Cancel safe.

@@ -172,7 +172,7 @@ async fn serve_appends<S: Service>(
     hello: &Hello,
     mut inbound: Inbound<'_>,
 ) -> Result<(), Ended> {
-    let (from, (_, version)) = (hello.from.server, hello.versions);
+    let from = hello.from.server;
     let mut answers = FuturesOrdered::new();
     let mut unanswered_bytes = 0;
     loop {
@@ -202,8 +202,7 @@ async fn serve_appends<S: Service>(
                 unanswered_bytes += bytes;
                 // Opt out of tokio's cooperative budget, which could reorder the requests.
                 answers.push_back(unconstrained(async move {
-                    let answer = service.append(from, append).await;
-                    (call, bytes, answer.map(|it| it.for_version(version)))
+                    (call, bytes, service.append(from, append).await)
                 }));
             }
         }

@@ -214,12 +214,8 @@ fn peer_messages_keep_their_version_1_encoding() {
         committed: None,
         last: Some(PLACE),
     };
-    assert_eq!(conflict.for_version(4), Appended::Conflict);
     let appended: [(_, &[u8]); 5] = [
-        (
-            conflict.for_version(5),
-            b"\x81\xaaConflictAt\x92\xc0\x92\x03\xcd\x03\x84",
-        ),
+        (conflict, b"\x81\xaaConflictAt\x92\xc0\x92\x03\xcd\x03\x84"),
         (Appended::All, b"\xa3All"),
         (
             Appended::UpTo(Some(PLACE)),
@@ -382,9 +378,6 @@ fn control_lane_messages_keep_their_version_1_encoding() {
 /// The entry and snapshot formats of version 2 have their samples in `server/state/tests/formats`.
 #[test]
 fn version_2_messages_keep_their_encoding() {
-    check_bytes(Kind::Request, 48, &PeerRequest::KnowsKv, b"\xa7KnowsKv");
-    let asked = PeerRequest::KnowExtendedWrites;
-    check_bytes(Kind::Request, 48, &asked, b"\xb2KnowExtendedWrites");
     let (sessions, path) = (vec![7], None);
     check_bytes(
         Kind::Request,
@@ -402,14 +395,6 @@ fn version_2_messages_keep_their_encoding() {
         49,
         &PeerResponse::Report(report.into()),
         bytes,
-    );
-    let servers = vec![(1, true)];
-    let told = PeerResponse::KnowExtendedWrites { servers };
-    check_bytes(
-        Kind::Response,
-        49,
-        &told,
-        b"\x81\xb2KnowExtendedWrites\x91\x91\x92\x01\xc3",
     );
 }
 

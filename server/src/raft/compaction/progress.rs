@@ -200,7 +200,6 @@ mod tests {
             log_bytes_max,
             interval: None,
             kept: None,
-            at_stop: false,
         })
     }
 

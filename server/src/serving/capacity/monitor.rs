@@ -131,8 +131,6 @@ async fn enforce(server: &Node, has_clients: bool, changed: &Notify) {
             changed.notify_one();
             if let Some((server, source, capacity_mib)) = source {
                 tracing::info!(capacity_mib, server, ?source, "enforcing the capacity");
-            } else {
-                tracing::info!("the capacity is not enforced while a voter runs release 0.5");
             }
         }
         let full = server.lack_of_room().map(|it| it.to_string());
