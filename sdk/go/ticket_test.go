@@ -5,12 +5,10 @@ package quorate
 // Takeover with a ticket file. Each owner is a copy of the test binary.
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -137,21 +135,12 @@ func TestACopiedJobTicketIsNotTrustedAtTheNextStartEither(t *testing.T) {
 }
 
 func TestATakeoverLogsIn(t *testing.T) {
-	t.Parallel()
-	directory, reserved := t.TempDir(), listen(t, "127.0.0.1:0")
-	config, file := filepath.Join(directory, "zoo.cfg"), filepath.Join(directory, "ticket")
-	settings := fmt.Sprintf("dataDir=%s/data\nclientPortAddress=127.0.0.1\nclientPort=%d\nadmin.enableServer=false\n"+
-		"enforce.auth.enabled=true\nenforce.auth.schemes=digest\n", directory, reserved.Addr().(*net.TCPAddr).Port)
-	check(t, errors.Join(os.WriteFile(config, []byte(settings), 0o600), reserved.Close()), nil)
-	server := exec.Command(cmp.Or(os.Getenv("QUORATE_BIN"), "quorate"), "serve", config)
-	check(t, server.Start(), nil)
-	t.Cleanup(func() { _, _ = server.Process.Kill(), server.Wait() })
-	login := withVariables("QUORATE_SERVER", reserved.Addr().String(), "QUORATE_AUTH", "digest:user:password")
+	t.Setenv("SERVER_JVMFLAGS", "-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest")
+	server, file := quoratetest.Config{Servers: 1}.Start(t).Servers[0], filepath.Join(t.TempDir(), "ticket")
+	login := withVariables("QUORATE_SERVER", server, "QUORATE_AUTH", "digest:user:password")
 	link := listen(t, "127.0.0.1:0")
-	go relay(link, reserved.Addr().String)
-	// This waits for the server, which the relay does not.
-	mustConnect(t, login)
-	_, err := Connect(background, withVariables(), WithServers(reserved.Addr().String()))
+	go relay(link, func() string { return server })
+	_, err := Connect(background, withVariables(), WithServers(server))
 	checkMessage(t, err, "QUORATE_AUTH")
 	owner := mustConnect(t, login, WithServers(link.Addr().String()), WithTicketFile(file))
 	_, err = owner.Create("/held", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))

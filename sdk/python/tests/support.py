@@ -3,7 +3,17 @@
 import asyncio
 import json
 
+import pytest
+from quorate_locks.testing import Ensemble
+
 LIMIT_S = 60
+
+
+def configured_server(*properties: str) -> Ensemble:
+    """Starts one server with system properties, such as `zookeeper.tickTime=100`."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SERVER_JVMFLAGS", " ".join(f"-D{it}" for it in properties))
+        return Ensemble(servers=1)
 
 
 def contenders(client, path):

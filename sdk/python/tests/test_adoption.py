@@ -4,7 +4,6 @@ import asyncio
 import functools
 import re
 import shlex
-import socket
 import subprocess
 import sys
 import threading
@@ -13,8 +12,7 @@ import pytest
 from kazoo.exceptions import ConnectionLoss, NoAuthError
 from kazoo.security import make_acl
 from quorate_locks import Election, IncompatiblePath, Leader, Lock, LockLost, UnusableClient
-from quorate_locks.testing import find_binary
-from support import LIMIT_S, contenders, logged, occupy, take, wait_for_children, wait_until
+from support import LIMIT_S, configured_server, contenders, logged, occupy, take, wait_for_children, wait_until
 
 HASH = "d41d8cd98f00b204e98009" + "0" * 10
 CURATOR = "_c_08fab4cc-d29a-44d7-968b-8433dc3bd4fc-"
@@ -146,19 +144,10 @@ def test_a_hash_is_a_semaphores_holder_only_if_it_is_ephemeral(client, path, is_
 
 
 @pytest.fixture
-def eager_server(tmp_path):
+def eager_server():
     """A server that deletes empty containers without the usual minute's delay."""
-    with socket.socket() as reserved:
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        port, config = reserved.getsockname()[1], tmp_path / "zoo.cfg"
-        config.write_text(
-            f"dataDir={tmp_path}/data\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
-            "admin.enableServer=false\nznode.container.checkIntervalMs=100\n"
-        )
-        with subprocess.Popen([find_binary(), "serve", config]) as server:
-            yield f"127.0.0.1:{port}"
-            server.kill()
+    with configured_server("znode.container.checkIntervalMs=100") as server:
+        yield server.connect
 
 
 def test_an_idle_lock_is_deleted_on_request_and_its_token_keeps_increasing(eager_server, connect, path):

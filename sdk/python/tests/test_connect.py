@@ -1,6 +1,5 @@
 """`connect`: its variables, its errors, and how its client finds a server."""
 
-import contextlib
 import select
 import socket
 import subprocess
@@ -15,7 +14,7 @@ from quorate_locks import InvalidSettings, Lock, PeriodicJob, Unavailable
 from quorate_locks._job_session import job_client
 from quorate_locks._runtime import Runtime
 from quorate_locks.testing import find_binary
-from support import LIMIT_S, logged, take, wait_until
+from support import LIMIT_S, configured_server, logged, take, wait_until
 
 
 @pytest.fixture(scope="module")
@@ -24,35 +23,20 @@ def secured(tmp_path_factory):
     directory = tmp_path_factory.mktemp("secured")
     for name in ("certs", "other"):
         subprocess.run([find_binary(), "certs", "init", "--dir", directory / name], capture_output=True, check=True)
-    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
-        plain, tls = one.getsockname()[1], two.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as unused:
+        port = unused.getsockname()[1]
     module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
     (directory / "jaas").write_text(f'Server {{ {module} user_worker="secret"; }};')
-    settings = f"""dataDir={directory}/data
-        clientPort={plain}
-        clientPortAddress=127.0.0.1
-        secureClientPort={tls}
-        secureClientPortAddress=127.0.0.1
-        admin.enableServer=false
-        ssl.keyStore.location={directory}/certs/localhost.pem
-        ssl.trustStore.location={directory}/certs/ca.pem
-        authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
-        java.security.auth.login.config={directory}/jaas"""
-    (directory / "zoo.cfg").write_text(settings)
-
-    def is_serving():
-        assert server.poll() is None
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", plain)) as link:
-            link.sendall(b"srvr")
-            return b"Mode" in link.recv(4096)
-
-    with subprocess.Popen([find_binary(), "serve", directory / "zoo.cfg"], env={}) as server:
-        try:
-            wait_until(is_serving)
-            files = {"ca": directory / "certs/ca.pem", "cert": directory / "certs/client.pem"}
-            yield SimpleNamespace(plain=f"127.0.0.1:{plain}", tls=f"127.0.0.1:{tls}", files=files, directory=directory)
-        finally:
-            server.kill()
+    files = {"ca": directory / "certs/ca.pem", "cert": directory / "certs/client.pem"}
+    with configured_server(
+        f"zookeeper.secureClientPort={port}",
+        "zookeeper.secureClientPortAddress=127.0.0.1",
+        f"zookeeper.ssl.keyStore.location={directory}/certs/localhost.pem",
+        f"zookeeper.ssl.trustStore.location={directory}/certs/ca.pem",
+        "zookeeper.authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        f"java.security.auth.login.config={directory}/jaas",
+    ) as server:
+        yield SimpleNamespace(plain=server.connect, tls=f"127.0.0.1:{port}", files=files, directory=directory)
 
 
 @pytest.fixture
