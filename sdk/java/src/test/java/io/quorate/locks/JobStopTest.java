@@ -113,7 +113,8 @@ class JobStopTest extends ServerTestBase {
             charge();
             assertFalse(Thread.currentThread().isInterrupted());
         };
-        List<Work> ways = List.of(waits, awaits, held -> held.fork(task -> task.fork(polls)), held -> lock.run(own -> own.fork(polls)),
+        List<Work> ways = List.of(waits, awaits, held -> held.fork(task -> task.fork(polls)),
+                held -> lock.run(own -> own.fork(polls)),
                 held -> {
                     charge();
                     held.fork(task -> assertFalse(Thread.currentThread().isInterrupted()));
