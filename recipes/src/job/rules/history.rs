@@ -242,11 +242,12 @@ impl History {
     }
 
     /// Returns the position of the entry that serves `wanted`, and the period as that entry names it. Of several, one that
-    /// is done is preferred.
+    /// is done is preferred, and then one with the same name.
     pub(crate) fn find(&self, wanted: &Period, zone: &Offsets) -> Option<(usize, Period)> {
         let entries = self.entries.iter().enumerate();
         let found = entries.filter_map(|(at, entry)| Some((at, entry.find(wanted, zone)?)));
-        found.min_by_key(|(at, _)| self.entries[*at].state != State::Done)
+        let is_open = |at: usize| self.entries[at].state != State::Done;
+        found.min_by_key(|(at, period)| (is_open(*at), period.name != wanted.name))
     }
 
     /// Returns the entry of `wanted` alone. It is split from its stretch, or added without attempts.

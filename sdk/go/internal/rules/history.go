@@ -3,7 +3,6 @@ package rules
 // The outcomes of a job's periods, as the znode PATH/periods stores them.
 
 import (
-	"cmp"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"slices"
@@ -177,8 +176,7 @@ func ParseHistory(data []byte) *History {
 		return nil
 	}
 	for at := range h.Entries {
-		e := &h.Entries[at]
-		if e.State = cmp.Or(e.State, Missed); !e.isValid() {
+		if !h.Entries[at].isValid() {
 			return nil
 		}
 	}
@@ -200,14 +198,20 @@ func encode(value any) []byte {
 }
 
 // find returns the position of the entry that serves wanted, or -1, and the period as that entry names it. Of several
-// entries, one that is done is preferred.
+// entries, one that is done is preferred, and then one with the same name.
 func (h *History) find(wanted period, zone Offsets) (position int, found period) {
-	position = -1
+	position, best := -1, -1
 	for at := range h.Entries {
-		if p, isFound := h.Entries[at].find(wanted, zone); isFound && h.Entries[at].State == Done {
-			return at, p
-		} else if isFound && position < 0 {
-			position, found = at, p
+		p, isFound := h.Entries[at].find(wanted, zone)
+		rank := 0
+		if h.Entries[at].State == Done {
+			rank += 2
+		}
+		if p.name == wanted.name {
+			rank++
+		}
+		if isFound && rank > best {
+			position, found, best = at, p, rank
 		}
 	}
 	return position, found

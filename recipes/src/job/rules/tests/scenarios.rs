@@ -43,6 +43,7 @@ scenarios![
     wrong_servers_delay_a_period_or_refuse_it,
     a_job_of_the_last_release_continues,
     periods_that_ran_by_name_join_the_schedule,
+    a_period_that_has_failed_under_two_names_runs_once,
     a_period_that_a_new_zone_has_made_done_is_not_caught_up,
     old_hosts_make_only_what_they_may_have_run_unknown,
     a_full_history_keeps_what_is_unfinished,
@@ -519,6 +520,18 @@ fn periods_that_ran_by_name_join_the_schedule() -> World {
     let started = world.attempt(HOST, &daily(), None);
     world.now_ms += DAY;
     assert_eq!(world.run(HOST, &looping(daily())), [&started, "2026-03-09"]);
+    world
+}
+
+fn a_period_that_has_failed_under_two_names_runs_once() -> World {
+    let mut world = World::at("2026-03-02T10:05Z");
+    world.attempt(HOST, &every(HOUR, 0), failed());
+    world.attempt(HOST, &named("2026-03-02T10:01:00Z"), failed());
+    world.now_ms += HOUR;
+    assert_eq!(
+        world.run(HOST, &looping(every(HOUR, MINUTE))),
+        ["2026-03-02T10:01:00Z", "2026-03-02T11:01:00Z"]
+    );
     world
 }
 

@@ -158,6 +158,10 @@ impl World {
         let (before, now_ms) = (self.record.clone(), self.now_ms + host.skew_ms);
         let runner = token.map(|it| self.runner(host, it));
         let verdict = self.record.decide(call, now_ms, runner.as_ref(), &host);
+        if let (Decision::Run { period, .. }, Some(token)) = (&verdict.decision, token) {
+            let begun = self.history().attempt(token).map(|it| &it.period);
+            assert_eq!(begun, Some(period), "another period's attempt has begun");
+        }
         self.notices.extend(verdict.notices.clone());
         self.own.clone_from(&verdict.period);
         let step = || {

@@ -159,9 +159,12 @@ class History:
         return replace(self, entries=[replace(it) for it in self.entries])
 
     def find(self, wanted: Period, zone: Offsets) -> tuple[Entry, Period] | None:
-        """Returns the entry that serves `wanted`, preferably one that is done, and the period as that names it."""
+        """Returns the entry that serves `wanted`, and the period as that names it.
+
+        Of several, one that is done is preferred, and then one with the same name.
+        """
         found = [(it, period) for it in self.entries if (period := it.find(wanted, zone))]
-        return min(found, key=lambda it: it[0].state != "done", default=None)
+        return min(found, key=lambda it: (it[0].state != "done", it[1].name != wanted.name), default=None)
 
     def attempt(self, token: int) -> Entry | None:
         """Returns the entry of the running attempt with `token`."""

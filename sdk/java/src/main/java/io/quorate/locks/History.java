@@ -93,10 +93,15 @@ final class History {
         return new History(new Json(toJson()));
     }
 
-    /** Returns the entry that serves {@code wanted}, preferably one that is done, and its name for the period; or null. */
+    /**
+     * Returns the entry that serves {@code wanted}, and its name for the period; or null. It prefers one that is done,
+     * then the same name.
+     */
     Found find(Period wanted, Offsets table) {
         return entries.stream().map(it -> new Found(it, it.find(wanted, table))).filter(it -> it.period != null)
-                .min(Comparator.comparing(it -> !it.entry.isDone())).orElse(null);
+                .min(Comparator.<Found, Boolean>comparing(it -> !it.entry.isDone())
+                        .thenComparing(it -> !it.period.name().equals(wanted.name())))
+                .orElse(null);
     }
 
     /** Returns the entry of the running attempt with {@code token}, or null. */
