@@ -1,6 +1,6 @@
 //! The client's requests as spans, for OpenTelemetry. These tests are here so that `cargo test` does not build it.
-#![expect(dead_code, reason = "the client's own tests use the rest of `peer`")]
 
+#[expect(dead_code, reason = "the client's own tests use the rest")]
 #[path = "../../client/tests/faults/peer.rs"]
 mod peer;
 

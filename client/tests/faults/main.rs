@@ -6,6 +6,7 @@ mod hostile;
 mod kills;
 mod login;
 mod outcomes;
+#[expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 mod peer;
 mod repeats;
 

@@ -1,5 +1,4 @@
 //! The server's side of a connection, step by step.
-#![expect(clippy::unwrap_used, reason = "a helper of a test fails the test")]
 
 use std::time::Duration;
 
