@@ -13,6 +13,8 @@ use quorate_tests::prerequisites::require_higher_tier;
 fn released() -> PathBuf {
     require_higher_tier("a released binary");
     std::env::var_os("QUORATE_RELEASED")
-        .expect("QUORATE_RELEASED must name a released binary; `.ci/suite upgrade COMMIT` builds one")
+        .expect(
+            "QUORATE_RELEASED must name a released binary; `.ci/suite upgrade COMMIT` builds one",
+        )
         .into()
 }

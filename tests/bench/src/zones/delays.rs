@@ -76,8 +76,8 @@ pub(super) async fn start(dir: &Path) -> Result<DelaySamples> {
     // The fastest sample, because an idle machine wakes threads more slowly than one under load.
     let fastest = results.0.lock().iter().map(|it| it.round_trip).min();
     let overhead = fastest.and_then(|fastest| fastest.checked_sub(ROUND_TRIP));
-    let overhead =
-        overhead.context("traffic is not delayed: start this command through tests/bench/zones/run")?;
+    let overhead = overhead
+        .context("traffic is not delayed: start this command through tests/bench/zones/run")?;
     *one_way.lock() = ROUND_TRIP.saturating_sub(overhead) / 2;
     Ok(results)
 }
