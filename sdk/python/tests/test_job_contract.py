@@ -177,6 +177,29 @@ def test_a_shutdown_during_a_blocking_step_aborts_neither_the_work_nor_its_clean
     assert (started, job.status().state) == (["1", "clean-up"], state)
 
 
+@pytest.mark.parametrize("checks", [False, True])
+def test_a_term_that_ends_during_a_blocking_step_is_cancelled_when_the_job_returns(client, path, checks):
+    election, job, events = Election(client, f"{path}-leader"), PeriodicJob(client, path), []
+
+    def step(run, loop):
+        election.shutdown()
+        wait_until(lambda: run._tenure.is_signalled)
+        asyncio.run_coroutine_threadsafe(asyncio.sleep(0.01), loop).result(LIMIT_S)
+        if checks:
+            run.check()
+
+    async def lead(_term):
+        try:
+            await job.run_once_async("1", lambda run: run.to_thread(step, run, asyncio.get_running_loop()))
+            events.append("continued")
+        finally:
+            await asyncio.sleep(0.01)
+            events.append("clean-up")
+
+    asyncio.run(election.run_async(lead))
+    assert (events, job.status().state) == (["clean-up"], "stopped" if checks else "done")
+
+
 def test_a_loss_cancels_the_coroutine_that_a_shutdown_has_spared(client, path):
     job = PeriodicJob(client, path)
 

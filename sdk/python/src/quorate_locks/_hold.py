@@ -161,8 +161,14 @@ class Hold:
     def _cancel(self) -> None:
         """Nested locks cancel their task only once, because a second cancellation would abort its clean-up."""
         tenure = self._tenure
-        is_spared = self._task in _blocking and tenure.cause != UNCONFIRMED and not tenure.is_endangered
-        if self in self._nest and not self._is_told and not is_spared:
+        if self not in self._nest or self._is_told:
+            return
+        if self._task in _blocking and tenure.cause != UNCONFIRMED and not tenure.is_endangered:
+            # No cancellation carries the signal to the inner blocks.
+            for inner in self._nest[self._nest.index(self) + 1 :]:
+                inner._tenure.followed.append(tenure)
+                inner._tenure.check()
+        else:
             self._has_cancelled = self._task.cancel()
             for hold in self._nest:
                 hold._is_told = True
@@ -191,6 +197,15 @@ def blocking_step() -> Iterator[None]:
         yield
     finally:
         _blocking.discard(task)
+
+
+async def resume_cancellation() -> None:
+    """Raises the cancellation that a job's blocking step has kept from the blocks around the job."""
+    task = asyncio.current_task()
+    assert task is not None
+    if spared := [it for it in _nests.get(task, []) if it._tenure.is_signalled and not it._is_told]:
+        spared[-1]._cancel()
+        await asyncio.sleep(0)
 
 
 def _shield(outcome: BaseException | None) -> contextlib.AbstractContextManager[object]:

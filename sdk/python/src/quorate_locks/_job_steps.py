@@ -11,6 +11,7 @@ from kazoo import exceptions
 from . import _nesting
 from ._attempt import Attempt
 from ._errors import NotAcquired, Stopped, Unavailable
+from ._hold import resume_cancellation
 from ._job_store import JobStore
 from ._loop import log, now
 from ._plan import Plan
@@ -62,6 +63,7 @@ class JobSteps:
         with self._ending():
             for step in self._steps():
                 await step.wait_async()
+                await resume_cancellation()
         return self._result()
 
     @contextlib.contextmanager
