@@ -4,7 +4,7 @@
 // process, and those with thread-local variables, such as systemd's, crash it.
 //
 // musl has no such modules, but a ZooKeeper write takes 19% more CPU time with it (14 to 25%); reads and the etcd API
-// tie. That is the median of five rounds of `quorate-bench compare --before`, with static `quick` builds.
+// tie. That is the median of five rounds of `quorate-bench compare --before`, with static builds at opt-level 1.
 //
 // packaging/release links this file. It is C because the Rust crates forbid unsafe code.
 

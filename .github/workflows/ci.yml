@@ -122,4 +122,4 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
       - run: cargo install --locked --debug cargo-deny@0.22.3
-      - run: cargo deny --locked check --config .config/deny.toml advisories
+      - run: cargo deny --locked check advisories
