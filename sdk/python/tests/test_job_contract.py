@@ -200,6 +200,25 @@ def test_a_term_that_ends_during_a_blocking_step_is_cancelled_when_the_job_retur
     assert (events, job.status().state) == (["clean-up"], "stopped" if checks else "done")
 
 
+def test_the_loss_of_a_blocking_lock_around_a_job_cancels_its_blocking_step(client, path):
+    def step(run):
+        for name in client.get_children(f"{path}-outer"):
+            client.delete(f"{path}-outer/{name}")
+        assert cancelled.wait(LIMIT_S)
+
+    async def work(run):
+        try:
+            await run.to_thread(step, run)
+        except asyncio.CancelledError:
+            cancelled.set()
+            raise
+
+    cancelled = threading.Event()
+    with pytest.raises(LockLost), Lock(client, f"{path}-outer").hold():
+        asyncio.run(PeriodicJob(client, path).run_once_async("1", work))
+    assert cancelled.is_set()
+
+
 def test_a_loss_cancels_the_coroutine_that_a_shutdown_has_spared(client, path):
     job = PeriodicJob(client, path)
 

@@ -13,7 +13,7 @@ from ._contender import contend
 from ._errors import Deadlock, NotAcquired, Unavailable
 from ._lease import AsyncLease, Lease
 from ._loop import now
-from ._tenure import QUEUED, SILENT_S, TAKEN, UNCONFIRMED, Tenure
+from ._tenure import QUEUED, SILENT_S, TAKEN, Tenure
 
 # The `async with` blocks that each task is in, from the outermost.
 _nests: WeakKeyDictionary[asyncio.Task[Any], list[Hold]] = WeakKeyDictionary()
@@ -163,7 +163,9 @@ class Hold:
         tenure = self._tenure
         if self not in self._nest or self._is_told:
             return
-        if self._task in _blocking and tenure.cause != UNCONFIRMED and not tenure.is_endangered:
+        # This also waits for the thread that is sending the signal.
+        tenure.check()
+        if self._task in _blocking and not tenure.is_losing:
             # No cancellation carries the signal to the inner blocks.
             for inner in self._nest[self._nest.index(self) + 1 :]:
                 inner._tenure.followed.append(tenure)
@@ -203,7 +205,10 @@ async def resume_cancellation() -> None:
     """Raises the cancellation that a job's blocking step has kept from the blocks around the job."""
     task = asyncio.current_task()
     assert task is not None
-    if spared := [it for it in _nests.get(task, []) if it._tenure.is_signalled and not it._is_told]:
+    nest = _nests.get(task, [])
+    spared = [it for it in nest if it._tenure.is_signalled and not it._is_told]
+    # The work of an enclosing job may still finish.
+    if spared and not any(it._tenure.before_release for it in nest):
         spared[-1]._cancel()
         await asyncio.sleep(0)
 

@@ -101,6 +101,12 @@ class Tenure:
         self._is_cut_short = False
         self._mutex = threading.RLock()
 
+    @property
+    def is_losing(self) -> bool:
+        """True if this lease, or one around it, has ended or is about to."""
+        leases = (it for it in (self, *self.enclosing) if not it.has_ended)
+        return any(it.is_endangered or it.cause == UNCONFIRMED for it in leases)
+
     def add_callback(self, function: Callable[[], object]) -> StopCallback:
         with self._mutex:
             callback = StopCallback(function, self.target.path, self.callbacks, self._mutex)
@@ -127,9 +133,10 @@ class Tenure:
                 return
             self.cause, self.reason, self.is_signalled = cause, reason, True
             self._signalled_at = now()
-            self.signal()
+            # The event loop must learn of the signal before a thread that obeys it has returned.
             if self.on_stop:
                 self.on_stop()
+            self.signal()
         self.decided.open()
 
     def lose(self, reason: str, ago_s: float = 0.0) -> None:
@@ -158,7 +165,7 @@ class Tenure:
             for outer in reversed(self._outers()):
                 self._follow(outer)
             # An earlier, orderly stop may have left a job's task running.
-            if self.is_endangered and self.on_stop:
+            if self.on_stop and self.is_signalled and self.is_losing:
                 self.on_stop()
 
     def _apply_deadlines(self) -> bool:
