@@ -38,7 +38,7 @@ pub(super) struct Check {
     /// A health check that runs longer than this is killed and fails
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time, default_value = "5s", requires = "check")]
     check_timeout: Duration,
-    /// Consecutive failures that make this process unhealthy, and successes that make it healthy again
+    /// Consecutive results that change the health: failures make this process unhealthy, and successes make it healthy again
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value = "3", requires = "check")]
     check_threshold: u32,
     /// Time for the command to start: a new holder's failed checks do not count until one has passed or this time is over

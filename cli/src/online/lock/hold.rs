@@ -41,7 +41,7 @@ pub(crate) struct Hold {
     /// Use only this library's znode names [default: names that Curator, kazoo and go-zookeeper all wait for]
     #[arg(long, value_name = "LIBRARY", value_parser = ["curator", "kazoo", "java"])]
     naming: Option<String>,
-    /// Create PATH as a container, which is deleted when the lock is idle; not for a lock that kazoo shares
+    /// Create PATH as a container, which is deleted once it is idle; not for a lock that kazoo shares
     #[arg(long, conflicts_with_all = ["limit", "every", "lock_delay"])]
     delete_when_idle: bool,
     #[command(flatten)]

@@ -77,7 +77,7 @@ pub(crate) struct Options {
     /// [default: 10s, or 40s for a job whose period is a minute or more]
     #[arg(long, value_name = "TIME", value_parser = crate::online::parse_time)]
     session_timeout: Option<Duration>,
-    /// Do not move to another server early when the current one stops responding; the command is then stopped
+    /// Do not leave a server early when it stops responding; the command is then stopped
     #[arg(long)]
     stay_on_silent_server: bool,
     #[command(flatten)]

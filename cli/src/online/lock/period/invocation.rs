@@ -15,7 +15,7 @@ const SHORTEST_MONTH: Duration = Duration::from_hours(28 * 24);
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct Job {
-    /// Run the command at most once successfully per period of this length, such as 1h, 1d or 1month
+    /// Complete the command at most once per period of this length, such as 1h, 1d or 1month
     #[arg(long, value_name = "TIME", value_parser = Length::parse, requires = "COMMAND", conflicts_with_all = ["limit", "naming"])]
     every: Option<Length>,
     /// Begin each period this much later, such as 2h for days that begin at 02:00; counted in UTC unless --zone is given
@@ -25,13 +25,13 @@ pub(crate) struct Job {
     /// CRON_TZ, TZ or the system]
     #[arg(long, value_name = "ZONE", requires = "every")]
     zone: Option<String>,
-    /// Also run the periods that were missed or have failed, oldest first; the command must use QUORATE_PERIOD
+    /// Also run missed and failed periods, oldest first; the command must use QUORATE_PERIOD
     #[arg(long, requires = "every")]
     catch_up: bool,
     /// Run this earlier period instead of the current one, such as 2026-12-22, unless it is done
     #[arg(long, value_name = "NAME", requires = "every")]
     period: Option<String>,
-    /// Run the period of --period even if the job's record cannot tell whether it is done
+    /// Run --period even if the record cannot tell whether it is done
     #[arg(long, requires = "period")]
     force: bool,
 }
