@@ -16,6 +16,7 @@ def test_readme(run):
 
 def test_tools(run):
     run(".ci/check tools")
+    run(f"{CARGO_TEST} --test features")
 
 
 def test_end_to_end(run, binary):
