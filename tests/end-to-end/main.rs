@@ -1,7 +1,7 @@
 //! Tests of the `quorate` binary with real processes, sockets and disks.
 //!
 //! A test that needs root or a program other than Rust and a C compiler is marked `#[ignore = "CI tier: ..."]`.
-//! `.ci/run` runs all of those. It leaves the slowest memory tests to the release check.
+//! `.ci/run` runs all of those.
 
 mod diagnostics;
 mod ensemble;

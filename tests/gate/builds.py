@@ -17,8 +17,6 @@ LINTS = TARGET / "lints"
 # Selecting the whole workspace gives dependencies the same features everywhere, so they are compiled once.
 CARGO_TEST = "cargo test --workspace --locked --no-fail-fast"
 NEXTEST = "cargo nextest run --workspace --locked"
-# These end-to-end tests fill servers with data, which takes a debug build too long for CI. The release check runs them.
-SLOW_MEMORY_TESTS = [f"memory::{it}::" for it in ["backstop", "capacity", "charges", "operations"]]
 PROOF_BUILD = "build --profile proof --package quorate-proof --package quorate-sim"
 
 

@@ -1,8 +1,6 @@
 """The Rust tests that need no third-party client or server."""
 
-from builds import CARGO_TEST, NEXTEST, SLOW_MEMORY_TESTS, selected_tests
-
-SKIP_SLOW = " ".join(f"--skip {it}" for it in SLOW_MEMORY_TESTS)
+from builds import CARGO_TEST, NEXTEST, selected_tests
 
 
 def test_build(run):
@@ -20,7 +18,7 @@ def test_tools(run):
 
 
 def test_end_to_end(run, binary):
-    run(f"{NEXTEST} --test end_to_end -- {SKIP_SLOW}")
+    run(f"{NEXTEST} --test end_to_end")
 
 
 def test_seeded(run):
@@ -30,6 +28,6 @@ def test_seeded(run):
 
 def test_privileged(run, binary):
     """The tests that are marked "CI tier", except those that other suites run."""
-    elsewhere = f"--skip upgrade:: --skip memory::life:: --skip memory::cgroup_v2:: {SKIP_SLOW}"
+    elsewhere = "--skip upgrade:: --skip memory::life:: --skip memory::cgroup_v2::"
     run(f"{NEXTEST} --test end_to_end -- --ignored {elsewhere}")
     selected_tests(run, "--tests -- --ignored ci_tier::")

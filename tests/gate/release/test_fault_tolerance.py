@@ -4,7 +4,7 @@ import os
 
 import methods
 import pytest
-from builds import CARGO_TEST, NEXTEST, SLOW_MEMORY_TESTS, TARGET, debug_binary, proofs
+from builds import CARGO_TEST, NEXTEST, TARGET, proofs
 from commands import CommandFailed
 
 SEED = int(os.environ.get("QUORATE_SEED") or 1)
@@ -43,11 +43,6 @@ def test_known_inputs(run):
 def test_long_scenarios(run):
     """The simulator's scenarios that CI omits, except those of `latent-faults`."""
     run(f"{NEXTEST} --test scenarios -- --ignored --skip latent::")
-
-
-def test_memory_limits(run):
-    """Uses the debug build, like the other end-to-end tests."""
-    run(f"{NEXTEST} --test end_to_end -- --include-ignored", *SLOW_MEMORY_TESTS, QUORATE_BIN=debug_binary(run))
 
 
 @pytest.mark.background

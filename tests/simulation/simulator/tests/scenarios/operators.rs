@@ -17,7 +17,6 @@ fn live(seed: u64, kinds: &[Act]) -> Verdict<Seen> {
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn an_ensemble_that_is_restarted_in_any_order_keeps_all_and_serves_again() {
     for seed in 1..=3 {
         let verdict = live(seed, &[Act::RollingRestart, Act::StopAll]);
@@ -30,7 +29,6 @@ fn an_ensemble_that_is_restarted_in_any_order_keeps_all_and_serves_again() {
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn a_copy_of_the_leader_that_restarts_without_data_reports_the_duplicate() {
     let mut plan = Plan::draw(3355);
     // The seed draws its acts from those that existed when it failed.
@@ -43,7 +41,6 @@ fn a_copy_of_the_leader_that_restarts_without_data_reports_the_duplicate() {
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn the_same_seed_gives_the_same_life() {
     let (once, again) = (live(7, &Act::ALL), live(7, &Act::ALL));
     assert_eq!(once.seen.story, again.seen.story);
@@ -82,19 +79,16 @@ fn survive_fault_at(moment: Moment, act: Act, first: u64) {
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn a_fault_while_a_wiped_server_replays_the_log_elects_no_stale_server() {
     survive_fault_at(Moment::LogReplay, Act::ChangeWhileDown, 1);
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn a_change_that_is_interrupted_while_learners_catch_up_converges() {
     survive_fault_at(Moment::LearnerCatchUp, Act::AddUnderFaults, 1);
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn a_removal_during_a_joint_configuration_converges() {
     survive_fault_at(Moment::JointConfiguration, Act::RemoveDuringJoint, 1);
 }
@@ -105,7 +99,6 @@ fn a_partitioned_member_that_lists_only_itself_does_not_serve_and_rejoins() {
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn an_ensemble_survives_the_acts_that_empty_or_drop_most_of_its_servers() {
     for act in [Act::Shrink, Act::LoseMajority, Act::BeginAgain] {
         (1..=2).for_each(|seed| drop(survive(seed, act)));
@@ -113,7 +106,6 @@ fn an_ensemble_survives_the_acts_that_empty_or_drop_most_of_its_servers() {
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn a_restored_copy_at_the_members_addresses_does_not_stop_a_quorum() {
     let has_met = |seed| {
         let story = survive(seed, Act::Strangers).story.concat();
@@ -123,7 +115,6 @@ fn a_restored_copy_at_the_members_addresses_does_not_stop_a_quorum() {
 }
 
 #[test]
-#[ignore = "release check: too slow for CI"]
 fn a_server_that_was_away_while_it_joined_a_single_one_stands_in_for_that_one() {
     let has_stood_in = |seed: &u64| {
         let mut plan = Plan {
