@@ -27,7 +27,9 @@ from quorate_locks import (
 )
 from quorate_locks._connection import Connection
 from quorate_locks._job_session import job_client
+from quorate_locks._job_store import JobStore
 from quorate_locks._runtime import Runtime
+from quorate_locks._tenure import Tenure
 from quorate_locks._zones import HostZones
 from support import LIMIT_S, contenders, logged, occupy, record, revoke, wait_for_children, wait_until
 
@@ -219,6 +221,54 @@ def test_the_loss_of_a_blocking_lock_around_a_job_cancels_its_blocking_step(clie
     assert cancelled.is_set()
 
 
+def test_a_spared_job_can_still_call_another_job(client, path):
+    job, inner = PeriodicJob(client, path), PeriodicJob(client, f"{path}-inner")
+
+    def step(run, loop):
+        job.shutdown()
+        wait_until(lambda: run._tenure.is_signalled)
+        asyncio.run_coroutine_threadsafe(asyncio.sleep(0.01), loop).result(LIMIT_S)
+
+    async def work(run):
+        await run.to_thread(step, run, asyncio.get_running_loop())
+        assert await inner.run_once_async("1", lambda _: asyncio.sleep(0))
+
+    assert asyncio.run(job.run_once_async("1", work))
+    assert (job.status().state, inner.status().state) == ("done", "done")
+
+
+def test_a_blocking_step_that_obeys_a_slow_signal_keeps_its_clean_up(client, path, monkeypatch):
+    job, signal, events = PeriodicJob(client, path), Tenure.signal, []
+    cleaning, sent = threading.Event(), threading.Event()
+
+    def slow_signal(tenure):
+        signal(tenure)
+        # This expires if the event loop has learned of the signal first, because the loop then waits for this thread.
+        cleaning.wait(0.2)
+
+    def stop(run):
+        run._tenure.stop("requested", "the test has revoked the lock")
+        sent.set()
+
+    def step(run):
+        stopping = run.stopping
+        threading.Thread(target=stop, args=[run]).start()
+        stopping.wait(LIMIT_S)
+
+    async def work(run):
+        try:
+            await run.to_thread(step, run)
+        finally:
+            cleaning.set()
+            await asyncio.to_thread(sent.wait, LIMIT_S)
+            events.append("clean-up")
+
+    monkeypatch.setattr(Tenure, "signal", slow_signal)
+    with pytest.raises(Stopped):
+        asyncio.run(job.run_once_async("1", work))
+    assert events == ["clean-up"]
+
+
 def test_a_loss_cancels_the_coroutine_that_a_shutdown_has_spared(client, path):
     job = PeriodicJob(client, path)
 
@@ -360,6 +410,21 @@ def test_the_second_session_shares_the_chroot_and_later_credentials(ensemble, cl
     assert PeriodicJob(runner, "/protected").run_once("1", lambda _: None)
     with pytest.raises(NoAuthError):
         client.get(f"{path}/protected/periods")
+
+
+def test_the_history_is_created_without_the_equal_acl_entries_that_zookeeper_refuses(ensemble, dial, path, monkeypatch):
+    runner, history_acl, sent = dial(ensemble.connect), JobStore._history_acl, []
+
+    async def note(store):
+        sent.extend(acl := await history_acl(store))
+        return acl
+
+    runner.add_auth("digest", "app:secret")
+    permissions = {"read": True, "write": True, "create": True, "delete": True}
+    runner.create(path, acl=[make_digest_acl(it, "secret", **permissions) for it in ["app", "other"]])
+    monkeypatch.setattr(JobStore, "_history_acl", note)
+    assert PeriodicJob(runner, path).run_once("1", lambda _: None)
+    assert [it.id.scheme for it in sent] == ["auth"]
 
 
 def test_a_run_outlasts_the_first_session_but_an_inner_lock_does_not(ensemble, dial, path):
